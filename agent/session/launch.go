@@ -1,0 +1,243 @@
+// Package session is the SSH server of an agent. Each session has its own process, which dials a node. See DESIGN.md.
+package session
+
+import (
+	"bytes"
+	"context"
+	"crypto/ed25519"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/netip"
+	"os"
+	"os/exec"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"golang.org/x/crypto/ssh"
+
+	"github.com/muster-hq/muster/agent/stream"
+	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/dispatch/wire"
+)
+
+// Command is the subcommand of the agent that calls Main.
+const Command = "session"
+
+// maxProcesses bounds what a stolen server can start. It is above the limit that nodes enforce, since a process outlives its session briefly.
+const maxProcesses = 32
+
+// ready is what the process prints once it has dialled. Anything else is the reason for its failure.
+const ready = "ready"
+
+// Launcher starts the processes of sessions. It is safe for concurrent use.
+type Launcher struct {
+	Log      *slog.Logger
+	HostKey  ed25519.PrivateKey
+	KeysFile string         // with the SSH keys of which a client needs one; "": it needs none
+	Forward  []netip.Prefix // the targets of forwarding besides loopback
+	Root     string         // directory of a confined agent; "" for the machine
+
+	running atomic.Int32
+}
+
+// launch is what the process gets on its standard input.
+type launch struct {
+	Call   stream.Call
+	Config config
+}
+
+// config is what the SSH server needs.
+type config struct {
+	Account  string
+	UID      int
+	Home     string // if set, programs start there with /bin/sh and the agent's account, without PAM
+	HostKey  ed25519.PrivateKey
+	NeedsKey bool
+	Keys     [][]byte // in the wire format of SSH
+	Forward  []netip.Prefix
+	Idle     time.Duration
+}
+
+const maxIdle = 30 * time.Minute
+
+func forbidden(format string, args ...any) error {
+	return &stream.Refusal{Code: wire.RefusedForbidden, Text: fmt.Sprintf(format, args...)}
+}
+
+// Start implements stream.Handler. The caller has checked that the machine allows sessions for the account.
+func (l *Launcher) Start(ctx context.Context, call stream.Call) error {
+	var p wire.SessionParams
+	if err := json.Unmarshal(call.Request.Params, &p); err != nil {
+		return fmt.Errorf("read the request for a session: %w", err)
+	}
+	cfg, err := l.config(ctx, p)
+	if err != nil {
+		return err
+	}
+	if l.running.Add(1) > maxProcesses {
+		l.running.Add(-1)
+		return &stream.Refusal{Code: wire.RefusedBusy, Text: "the machine has too many sessions"}
+	}
+	wait, err := l.spawn(ctx, launch{call, cfg})
+	if err == nil {
+		l.Log.Info("opened a session", "session", p.ID, "user", p.User, "account", p.Account)
+	}
+	go func() {
+		wait()
+		l.running.Add(-1)
+	}()
+	return err
+}
+
+// config checks a request against the machine.
+func (l *Launcher) config(ctx context.Context, p wire.SessionParams) (cfg config, err error) {
+	cfg = config{Account: p.Account, HostKey: l.HostKey, NeedsKey: l.KeysFile != "", Forward: l.Forward, Idle: maxIdle}
+	if cfg.NeedsKey && p.Browser {
+		return cfg, forbidden("the machine needs an SSH key (session-keys), which the browser does not have: use muster ssh")
+	}
+	if cfg.NeedsKey {
+		if cfg.Keys, err = readKeys(l.KeysFile); err != nil {
+			return cfg, forbidden("session-keys: %s", err)
+		}
+	}
+	if cfg.UID, err = accountID(ctx, p.Account); err != nil {
+		return cfg, err
+	}
+	if l.Root == "" && os.Geteuid() == 0 {
+		return cfg, nil
+	}
+	if cfg.UID != os.Geteuid() {
+		return cfg, forbidden("this agent runs with --root or without privileges, so it has sessions only for its own account")
+	}
+	if cfg.Home = l.Root; cfg.Home == "" {
+		cfg.Home, err = os.UserHomeDir()
+	}
+	return cfg, err
+}
+
+// accountID returns the user id of an account. It asks id, which also knows the accounts of a directory service.
+func accountID(ctx context.Context, account string) (int, error) {
+	out, err := exec.CommandContext(ctx, program("id"), "-u", "--", account).Output()
+	if _, failed := errors.AsType[*exec.ExitError](err); failed && ctx.Err() == nil || account == "" || account[0] == '-' {
+		return 0, &stream.Refusal{Code: wire.RefusedInvalid, Text: fmt.Sprintf("the machine has no account %.40q", account)}
+	} else if err != nil {
+		return 0, fmt.Errorf("look up the account: %w", err)
+	}
+	return strconv.Atoi(strings.TrimSpace(string(out)))
+}
+
+// program returns the path of a program of the system, or "" if it has none.
+func program(name string) string {
+	for dir := range strings.SplitSeq(sys.SearchPath, ":") {
+		if path, err := exec.LookPath(dir + "/" + name); err == nil {
+			return path
+		}
+	}
+	return ""
+}
+
+// readKeys reads a file with one public key on each line.
+func readKeys(path string) (keys [][]byte, err error) {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return nil, err
+	}
+	if info, err := os.Stat(path); err != nil || info.Mode()&0o022 != 0 || int(info.Sys().(*syscall.Stat_t).Uid) != os.Geteuid() {
+		return nil, fmt.Errorf("other accounts can change %s: give it to the agent's account, with mode 0644", path)
+	}
+	for i, line := range bytes.Split(text, []byte("\n")) {
+		if line = bytes.TrimSpace(line); len(line) == 0 || line[0] == '#' {
+			continue
+		}
+		key, _, options, _, err := ssh.ParseAuthorizedKey(line)
+		if err != nil || len(options) > 0 { // options would be ignored, and give more access than intended
+			return nil, fmt.Errorf("line %d of %s is not a public key without options", i+1, path)
+		}
+		keys = append(keys, key.Marshal())
+	}
+	if keys == nil {
+		return nil, fmt.Errorf("%s has no key", path)
+	}
+	return keys, nil
+}
+
+// spawn starts the process in a scope of its own, and returns once it has dialled. Call wait in any case.
+func (l *Launcher) spawn(ctx context.Context, input launch) (wait func(), err error) {
+	wait = func() {}
+	self, err := os.Executable()
+	if err != nil {
+		return wait, fmt.Errorf("find the agent's program: %w", err)
+	}
+	machine, err := sys.New(sys.Options{Root: l.Root})
+	if err != nil {
+		return wait, err
+	}
+	defer machine.Close()
+	text, err := json.Marshal(input)
+	if err != nil {
+		return wait, err
+	}
+	argv := machine.InScope(ctx, []string{self, Command})
+	cmd := exec.Command(argv[0], argv[1:]...)
+	cmd.Dir, cmd.Env, cmd.Stdin, cmd.SysProcAttr = "/", proxyEnvironment(), bytes.NewReader(text), &syscall.SysProcAttr{Setsid: true}
+	out, err := cmd.StdoutPipe()
+	if err == nil {
+		err = cmd.Start()
+	}
+	if err != nil {
+		return wait, fmt.Errorf("start the process of the session: %w", err)
+	}
+	wait = func() { _ = cmd.Wait() }                                 // it reports to the node
+	defer context.AfterFunc(ctx, func() { _ = cmd.Process.Kill() })() // it may have ended
+	switch report, _ := io.ReadAll(io.LimitReader(out, 4096)); string(report) {
+	case ready:
+		return wait, nil
+	case "":
+		return wait, errors.New("the process of the session ended before it connected")
+	default:
+		return wait, errors.New(string(report))
+	}
+}
+
+// proxyEnvironment returns the environment of the process. The variables with which systemd addresses the agent are left out.
+func proxyEnvironment() []string {
+	env := []string{"PATH=" + sys.SearchPath}
+	for _, variable := range os.Environ() {
+		if name, _, _ := strings.Cut(variable, "="); strings.HasSuffix(strings.ToUpper(name), "_PROXY") {
+			env = append(env, variable)
+		}
+	}
+	return env
+}
+
+// Main is the process of a session. It reads what the Launcher sends, reports on out whether it has dialled, and serves until the end.
+func Main(ctx context.Context, in io.Reader, out io.WriteCloser) error {
+	var input launch
+	if err := json.NewDecoder(in).Decode(&input); err != nil {
+		return errors.New("the agent starts this command by itself: to open a session, use muster ssh")
+	}
+	conn, err := stream.Dial(ctx, input.Call)
+	report := ready
+	if err != nil {
+		report = err.Error()
+	}
+	_, failed := io.WriteString(out, report)
+	if err = errors.Join(err, failed, out.Close()); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go func() { // a client can keep the server from reading, and so from noticing the end
+		<-conn.Done()
+		cancel()
+	}()
+	err = serve(ctx, conn, input.Config)
+	<-conn.Done()
+	return err
+}

@@ -1,0 +1,134 @@
+package session
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"os"
+	"os/exec"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/muster-hq/muster/agent/sys"
+)
+
+// hangupGrace is how long a program has to end after each signal.
+const hangupGrace = 2 * time.Second
+
+// command returns the process for a command line, or for a shell if it is "". runuser or su open a session of PAM for the account.
+func (c *channel) command(line string) *exec.Cmd {
+	cfg, env := c.s.cfg, []string{"PATH=" + sys.SearchPath}
+	argv, option := []string{cmp.Or(program("runuser"), program("su"), "su"), "-l"}, "-c"
+	if cfg.Home != "" {
+		argv, env = []string{"/bin/sh"}, append(env, "HOME="+cfg.Home, "USER="+cfg.Account)
+	} else {
+		help, _ := exec.Command(argv[0], "--help").Output() // BusyBox and older versions have fewer options
+		if bytes.Contains(help, []byte("--session-command")) {
+			option = "--session-command" // -c takes the controlling terminal away, which sudo and passwd need
+		}
+		if len(c.locale) > 0 && bytes.Contains(help, []byte("--whitelist-environment")) {
+			argv = append(argv, "--whitelist-environment="+strings.Join(slices.Sorted(maps.Keys(c.locale)), ","))
+		}
+	}
+	if line != "" {
+		argv = append(argv, option, line)
+	}
+	if cfg.Home == "" {
+		argv = append(argv, cfg.Account)
+	}
+	for name, value := range c.locale {
+		env = append(env, name+"="+value)
+	}
+	if c.term != "" {
+		env = append(env, "TERM="+c.term)
+	}
+	cmd := exec.Command(argv[0], argv[1:]...)
+	cmd.Dir, cmd.Env, cmd.SysProcAttr = cmp.Or(cfg.Home, "/"), env, &syscall.SysProcAttr{Setsid: true}
+	return cmd
+}
+
+// wait returns the exit status of a started program, as a shell reports it. When ctx ends, it hangs up, and then ends the program.
+func wait(ctx context.Context, cmd *exec.Cmd) int {
+	ended := make(chan struct{})
+	go func() {
+		defer close(ended)
+		_ = cmd.Wait() // the state has the result
+	}()
+	select {
+	case <-ended:
+	case <-ctx.Done():
+		hangUp(cmd.Process.Pid)
+	}
+	for _, signal := range []os.Signal{syscall.SIGTERM, nil, syscall.SIGKILL} { // runuser needs a pause in which to kill its child
+		select {
+		case <-ended:
+		case <-time.After(hangupGrace):
+			if signal != nil {
+				_ = cmd.Process.Signal(signal) // it may have ended
+			}
+		}
+	}
+	<-ended
+	if status, ok := cmd.ProcessState.Sys().(syscall.WaitStatus); ok && status.Signaled() {
+		return 128 + int(status.Signal())
+	}
+	return cmd.ProcessState.ExitCode()
+}
+
+// hangUp sends SIGHUP to the processes of a leader's session. The kernel sends it only to the leader, and runuser does not pass it on.
+func hangUp(leader int) {
+	entries, _ := os.ReadDir("/proc") // without it, wait ends the leader
+	for _, e := range entries {
+		pid, err := strconv.Atoi(e.Name())
+		if err != nil {
+			continue
+		}
+		if sid, err := unix.Getsid(pid); err == nil && sid == leader {
+			_, _ = unix.Kill(pid, unix.SIGHUP), unix.Kill(pid, unix.SIGCONT) // it may have ended
+		}
+	}
+}
+
+// pipes are the pipes of one program. The first error is returned by start.
+type pipes struct {
+	ours, theirs []*os.File
+	err          error
+}
+
+// from returns a pipe to which the program writes.
+func (p *pipes) from() (ours, theirs *os.File) {
+	ours, theirs, err := os.Pipe()
+	p.ours, p.theirs, p.err = append(p.ours, ours), append(p.theirs, theirs), errors.Join(p.err, err)
+	return ours, theirs
+}
+
+// to returns a pipe from which the program reads.
+func (p *pipes) to() (ours, theirs *os.File) {
+	theirs, ours, err := os.Pipe()
+	p.ours, p.theirs, p.err = append(p.ours, ours), append(p.theirs, theirs), errors.Join(p.err, err)
+	return ours, theirs
+}
+
+// start starts the program, and closes its ends in this process.
+func (p *pipes) start(cmd *exec.Cmd) error {
+	if p.err == nil {
+		p.err = cmd.Start()
+	}
+	for _, f := range p.theirs {
+		_ = f.Close() // nothing was written
+	}
+	return p.err
+}
+
+func (p *pipes) close() {
+	for _, f := range p.ours {
+		_ = f.Close() // it may be closed
+	}
+}

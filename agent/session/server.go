@@ -1,0 +1,205 @@
+package session
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/crypto/ssh"
+
+	"github.com/muster-hq/muster/dispatch/wire"
+)
+
+const (
+	loginTimeout = 2 * time.Minute // a user may have to type the passphrase of a key
+	maxChannels  = 64
+	bufferSize   = 32 << 10
+)
+
+var errEnded = errors.New("the node ended the session")
+
+// server serves one SSH connection.
+type server struct {
+	cfg  config
+	conn *wire.SessionConn
+	ctx  context.Context // ends with the session
+	end  context.CancelCauseFunc
+
+	active   atomic.Int64 // when a channel last had data, as a duration since began
+	began    time.Time
+	events   sync.Mutex    // one event at a time waits for its confirmation
+	recorded chan struct{} // has the confirmation
+}
+
+// serve serves SSH on a stream until it or ctx ends. It then closes the stream, and hangs up on all programs.
+func serve(ctx context.Context, stream net.Conn, cfg config) error {
+	s := &server{cfg: cfg, began: time.Now(), recorded: make(chan struct{}, 1)}
+	s.ctx, s.end = context.WithCancelCause(ctx)
+	s.conn = wire.NewSessionConn(keptOpen{stream}, s.onFrame)
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() { s.closeAtEnd(stream) })
+	channels, err := s.login()
+	if err != nil {
+		s.end(err)
+		return err
+	}
+	slots := make(chan struct{}, maxChannels)
+	for {
+		var c ssh.NewChannel
+		select {
+		case c = <-channels:
+		case <-s.ctx.Done():
+		}
+		if c == nil {
+			s.end(io.EOF)
+			return nil
+		}
+		select {
+		case slots <- struct{}{}:
+			wg.Go(func() {
+				defer func() { <-slots }()
+				s.serveChannel(c)
+			})
+		default:
+			_ = c.Reject(ssh.ResourceShortage, "too many channels") // the connection may have ended
+		}
+	}
+}
+
+// keptOpen is a stream that the SSH library cannot close before the node has got the reason.
+type keptOpen struct{ net.Conn }
+
+// Close does nothing.
+func (keptOpen) Close() error { return nil }
+
+// closeAtEnd ends a session that is idle. At the end it sends the reason, and closes the stream.
+func (s *server) closeAtEnd(stream net.Conn) {
+	for s.ctx.Err() == nil {
+		left := s.cfg.Idle - (time.Since(s.began) - time.Duration(s.active.Load()))
+		if left <= 0 {
+			s.end(fmt.Errorf("it was idle for %s", s.cfg.Idle))
+		}
+		select {
+		case <-time.After(left):
+		case <-s.ctx.Done():
+		}
+	}
+	reason := ""
+	if cause := context.Cause(s.ctx); !errors.Is(cause, io.EOF) {
+		reason = cause.Error()
+	}
+	// Errors mean that the node is gone.
+	_ = stream.SetWriteDeadline(time.Now().Add(time.Second))
+	_ = s.conn.Send(wire.FrameEnd, []byte(reason))
+	_ = stream.Close()
+}
+
+// onFrame handles a frame of the node.
+func (s *server) onFrame(kind wire.FrameKind, _ []byte) error {
+	if kind != wire.FrameRecorded {
+		s.end(errEnded)
+		return errEnded
+	}
+	select {
+	case s.recorded <- struct{}{}:
+	default:
+	}
+	return nil
+}
+
+// record adds an event to the recording, and waits until the node has written it. Do nothing of what it says after an error.
+func (s *server) record(format string, args ...any) error {
+	s.events.Lock()
+	defer s.events.Unlock()
+	if err := s.conn.Send(wire.FrameEvent, fmt.Appendf(nil, format, args...)); err != nil {
+		return err
+	}
+	select {
+	case <-s.recorded:
+		return s.ctx.Err()
+	case <-s.ctx.Done():
+		return s.ctx.Err()
+	}
+}
+
+// login performs the handshake, and returns the channels that the client opens.
+func (s *server) login() (<-chan ssh.NewChannel, error) {
+	hostKey, err := ssh.NewSignerFromKey(s.cfg.HostKey)
+	if err != nil {
+		return nil, fmt.Errorf("host key: %w", err)
+	}
+	cfg := &ssh.ServerConfig{ServerVersion: "SSH-2.0-Muster"}
+	cfg.AddHostKey(hostKey)
+	if s.cfg.NeedsKey {
+		cfg.PublicKeyCallback = s.checkKey
+	} else {
+		cfg.NoClientAuth, cfg.NoClientAuthCallback = true, func(c ssh.ConnMetadata) (*ssh.Permissions, error) { return nil, s.checkAccount(c) }
+	}
+	late := time.AfterFunc(loginTimeout, func() { s.end(errors.New("the client did not log in")) })
+	defer late.Stop()
+	conn, channels, requests, err := ssh.NewServerConn(s.conn, cfg)
+	if err != nil {
+		return nil, fmt.Errorf("the client did not log in: %w", err)
+	}
+	go ssh.DiscardRequests(requests) // refuses remote forwarding
+	if s.cfg.NeedsKey {
+		err = s.record("key: %s", conn.Permissions.Extensions["key"])
+	}
+	return channels, err
+}
+
+func (s *server) checkAccount(c ssh.ConnMetadata) error {
+	if c.User() != s.cfg.Account {
+		return &ssh.BannerError{Err: errors.New("another account"), Message: "This session is for the account " + s.cfg.Account + ".\r\n"}
+	}
+	return nil
+}
+
+// checkKey accepts a key of the machine's list. A client may also ask about keys that it does not have, so nothing is kept here: the
+// library returns the permissions of the key that signed.
+func (s *server) checkKey(c ssh.ConnMetadata, key ssh.PublicKey) (*ssh.Permissions, error) {
+	if !slices.ContainsFunc(s.cfg.Keys, func(known []byte) bool { return bytes.Equal(known, key.Marshal()) }) {
+		return nil, errors.New("the key is not in session-keys")
+	}
+	return &ssh.Permissions{Extensions: map[string]string{"key": ssh.FingerprintSHA256(key)}}, s.checkAccount(c)
+}
+
+func (s *server) serveChannel(c ssh.NewChannel) {
+	switch c.ChannelType() {
+	case "session":
+		s.serveProgram(c)
+	case "direct-tcpip":
+		s.forward(c)
+	default:
+		_ = c.Reject(ssh.Prohibited, "only programs and local forwarding of TCP are supported") // the connection may have ended
+	}
+}
+
+// busy is a reader whose data keeps the session from being idle.
+type busy struct {
+	from io.Reader
+	s    *server
+}
+
+// Read implements io.Reader. Once the session has ended, it drops what the client had sent ahead.
+func (b busy) Read(p []byte) (int, error) {
+	n, err := b.from.Read(p)
+	if b.s.ctx.Err() != nil {
+		return 0, errEnded
+	}
+	b.s.active.Store(int64(time.Since(b.s.began)))
+	return n, err
+}
+
+// copy copies data of a channel until either side ends.
+func (s *server) copy(to io.Writer, from io.Reader) {
+	_, _ = io.CopyBuffer(struct{ io.Writer }{to}, busy{from, s}, make([]byte, bufferSize)) // an error ends it like EOF
+}

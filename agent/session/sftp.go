@@ -1,0 +1,115 @@
+package session
+
+import (
+	"encoding/binary"
+	"errors"
+	"io"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/pkg/sftp"
+)
+
+// SFTPArgument follows Command in the arguments of the process that calls ServeSFTP.
+const SFTPArgument = "sftp"
+
+// The SFTP server is the agent's program, run by the account's shell. It inherits the program as a descriptor, since an upgrade may replace
+// the file and the account may not reach it.
+const (
+	sftpCommand = "exec /proc/self/fd/3 " + Command + " " + SFTPArgument
+	sftpInput   = 4
+	sftpOutput  = 5
+)
+
+// forSFTP returns the pipes to and from the SFTP server, and the files that it inherits.
+func (p *pipes) forSFTP() (to, from *os.File, inherited []*os.File) {
+	self, err := os.Open("/proc/self/exe")
+	p.theirs, p.err = append(p.theirs, self), errors.Join(p.err, err)
+	to, input := p.to()
+	from, output := p.from()
+	return to, from, []*os.File{self, input, output}
+}
+
+// ServeSFTP serves SFTP on the descriptors that the process has inherited.
+func ServeSFTP() error {
+	server, err := sftp.NewServer(struct {
+		io.Reader
+		io.WriteCloser
+	}{os.NewFile(sftpInput, "input"), os.NewFile(sftpOutput, "output")})
+	if err != nil {
+		return err
+	}
+	return server.Serve()
+}
+
+// maxSFTPPacket is the largest packet that the server takes, in bytes.
+const maxSFTPPacket = 256 << 10
+
+// copySFTP copies the packets of a client, and records those with paths first. This is done outside of the server, which the account controls.
+func copySFTP(to io.Writer, from io.Reader, record func(format string, args ...any) error) error {
+	packet := make([]byte, 4)
+	for {
+		if _, err := io.ReadFull(from, packet[:4]); err != nil {
+			return err
+		}
+		size := int(binary.BigEndian.Uint32(packet))
+		if size < 0 || size > maxSFTPPacket {
+			return errors.New("a packet of SFTP is too large")
+		}
+		packet = slices.Grow(packet[:4], size)[:4+size]
+		if _, err := io.ReadFull(from, packet[4:]); err != nil {
+			return err
+		}
+		if event := sftpEvent(packet[4:]); event != "" {
+			if err := record("sftp: %s", event); err != nil {
+				return err
+			}
+		}
+		if _, err := to.Write(packet); err != nil {
+			return err
+		}
+	}
+}
+
+// sftpEvent describes a request that reads or changes a path; "" for others. A request begins with its type and an id of 4 bytes.
+func sftpEvent(packet []byte) string {
+	if len(packet) < 5 {
+		return ""
+	}
+	first, rest := cutString(packet[5:])
+	second, last := cutString(rest)
+	switch packet[0] {
+	case 3:
+		const readOnly = 1
+		if len(rest) >= 4 && binary.BigEndian.Uint32(rest) == readOnly {
+			return "read " + first
+		}
+		return "write " + first
+	case 9:
+		return "change attributes of " + first
+	case 11:
+		return "list " + first
+	case 13, 15:
+		return "delete " + first
+	case 14:
+		return "create directory " + first
+	case 18:
+		return "rename " + first + " to " + second
+	case 20:
+		return "link " + second + " to " + first
+	case 200: // an extension, such as posix-rename@openssh.com
+		third, _ := cutString(last)
+		return strings.TrimSpace(strings.TrimSuffix(first, "@openssh.com") + " " + second + " " + third)
+	}
+	return ""
+}
+
+// cutString returns the string at the start of data, and what follows it; "" if there is none.
+func cutString(data []byte) (string, []byte) {
+	if len(data) < 4 || int64(binary.BigEndian.Uint32(data)) > int64(len(data)-4) {
+		return "", nil
+	}
+	end := 4 + binary.BigEndian.Uint32(data)
+	return string(data[4:end]), data[end:]
+}

@@ -1,0 +1,72 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"os"
+	"os/signal"
+	"slices"
+	"syscall"
+
+	"github.com/muster-hq/muster/agent"
+	"github.com/muster-hq/muster/agent/session"
+	"github.com/muster-hq/muster/agent/stream"
+	"github.com/muster-hq/muster/dispatch/wire"
+)
+
+// sessionFlags limit the sessions on a machine.
+type sessionFlags struct {
+	keys    string
+	forward networks
+}
+
+func (f *sessionFlags) define(fs *flag.FlagSet) {
+	fs.Func("session-keys", "`FILE` with public SSH keys, one on each line; a session needs one of them too (default: it needs none)", func(path string) error {
+		if f.keys = path; path == "" { // it would allow sessions without a key
+			return errors.New("give the path of a file")
+		}
+		return nil
+	})
+	fs.Var(&f.forward, "session-forward", "let ssh -L reach this `NETWORK`, like 10.1.0.0/16, besides loopback; repeat it for more")
+}
+
+// networks is a flag that may be repeated.
+type networks []netip.Prefix
+
+func (n *networks) String() string { return fmt.Sprint([]netip.Prefix(*n)) }
+
+func (n *networks) Set(text string) error {
+	p, err := netip.ParsePrefix(text)
+	if err != nil {
+		return errors.New("give a network like 10.1.0.0/16, or 10.1.2.3/32 for one address")
+	}
+	*n = append(*n, p)
+	return nil
+}
+
+// sessions returns the handler of streams for SSH.
+func (f *runFlags) sessions(state *agent.State, log *slog.Logger) stream.Handler {
+	if f.simulate {
+		return func(context.Context, stream.Call) error {
+			return &stream.Refusal{Code: wire.RefusedUnsupported, Text: "a simulated machine has no sessions"}
+		}
+	}
+	return (&session.Launcher{Log: log, HostKey: state.Key, KeysFile: f.session.keys, Forward: f.session.forward, Root: f.root}).Start
+}
+
+// sessionCommand runs the process of a session, or its SFTP server.
+func sessionCommand(ctx context.Context, args []string) error {
+	if slices.Equal(args, []string{session.SFTPArgument}) {
+		return session.ServeSFTP()
+	}
+	if len(args) > 0 {
+		return usageError("the agent starts this command by itself: to open a session, use muster ssh")
+	}
+	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	return session.Main(ctx, os.Stdin, os.Stdout)
+}
