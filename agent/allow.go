@@ -57,7 +57,11 @@ func (c Access) check(message any) error {
 				return nil // its handler refuses unless the configuration names a hypervisor
 			}
 			if m.Stream != nil && m.Stream.Purpose == wire.PurposeSSH {
-				return c.Allow.Check(allow.Sessions)
+				var p wire.SessionParams
+				if err := json.Unmarshal(m.Stream.Params, &p); err != nil {
+					return fmt.Errorf("the request for a session is invalid: %w", err)
+				}
+				return c.checkAs(allow.Sessions, p.Account)
 			}
 		}
 	}

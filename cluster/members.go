@@ -359,6 +359,14 @@ func (n *Node) DialStream(ctx context.Context, member string) (net.Conn, error) 
 	return n.dialMember(ctx, member, transport.Stream)
 }
 
+// RecordingsListener accepts the requests of other nodes for the recordings of sessions.
+func (n *Node) RecordingsListener() net.Listener { return n.mux.Listener(transport.Recordings) }
+
+// DialRecordings connects to the RecordingsListener of the member with that name.
+func (n *Node) DialRecordings(ctx context.Context, member string) (net.Conn, error) {
+	return n.dialMember(ctx, member, transport.Recordings)
+}
+
 func (n *Node) dialMember(ctx context.Context, member string, k transport.Kind) (net.Conn, error) {
 	m, ok := state.Get[Member](n.Local(), member)
 	if !ok {

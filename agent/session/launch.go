@@ -193,7 +193,7 @@ func (l *Launcher) spawn(ctx context.Context, input launch) (wait func(), err er
 	if err != nil {
 		return wait, fmt.Errorf("start the process of the session: %w", err)
 	}
-	wait = func() { _ = cmd.Wait() }                                 // it reports to the node
+	wait = func() { _ = cmd.Wait() }                                  // it reports to the node
 	defer context.AfterFunc(ctx, func() { _ = cmd.Process.Kill() })() // it may have ended
 	switch report, _ := io.ReadAll(io.LimitReader(out, 4096)); string(report) {
 	case ready:
@@ -233,11 +233,13 @@ func Main(ctx context.Context, in io.Reader, out io.WriteCloser) error {
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	go func() { // a client can keep the server from reading, and so from noticing the end
-		<-conn.Done()
-		cancel()
-	}()
-	err = serve(ctx, conn, input.Config)
+	served := make(chan error, 1)
+	go func() { served <- serve(ctx, conn, input.Config) }()
 	<-conn.Done()
+	cancel() // a client can keep the server from reading, and so from noticing the end
+	select {
+	case err = <-served:
+	case <-time.After(5 * hangupGrace):
+	}
 	return err
 }

@@ -138,7 +138,7 @@ func (m *Machine) run(ctx context.Context, c Command, program string) (Result, e
 	defer stderr.close()
 	argv := append([]string{program}, c.Argv[1:]...)
 	if c.OutlivesAgent {
-		argv = m.inScope(ctx, argv)
+		argv = m.InScope(ctx, argv)
 	}
 	var before []string
 	if c.StartsDaemons {

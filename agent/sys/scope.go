@@ -27,9 +27,9 @@ func (m *Machine) hasSystemd() bool {
 
 func scopeName() string { return "muster-" + strings.ToLower(rand.Text()[:12]) + ".scope" }
 
-// inScope returns a command line that runs argv in a systemd scope of its own, which a stop of the agent's unit does not reach. It returns
+// InScope returns a command line that runs argv in a systemd scope of its own, which a stop of the agent's unit does not reach. It returns
 // argv if there is no such scope: a broken systemd must not prevent the installation of the package that repairs it.
-func (m *Machine) inScope(ctx context.Context, argv []string) []string {
+func (m *Machine) InScope(ctx context.Context, argv []string) []string {
 	// Some versions of systemd-run expand variables in arguments.
 	if !m.hasSystemd() || strings.Contains(strings.Join(argv, ""), "$") {
 		return argv

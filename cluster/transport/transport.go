@@ -31,6 +31,8 @@ const (
 	Hub     Kind = 'H'
 	Stream  Kind = 'S'
 	Join    Kind = 'J'
+
+	Recordings Kind = 'C'
 )
 
 // Options limit the resources that unknown clients can use. Zero values mean the defaults.
@@ -106,7 +108,7 @@ func New(ln net.Listener, id *pki.Holder, opt Options) *Mux {
 		queues: map[Kind]*queue{}, open: map[*acceptedConn]struct{}{},
 	}
 	m.ctx, m.stop = context.WithCancel(context.Background())
-	for _, k := range []Kind{Raft, Forward, Hub, Stream, Join} {
+	for _, k := range []Kind{Raft, Forward, Hub, Stream, Recordings, Join} {
 		m.queues[k] = &queue{conns: make(chan net.Conn), done: make(chan struct{}), addr: ln.Addr()}
 	}
 	m.wg.Add(1)

@@ -73,7 +73,7 @@ func decodeConfig(data []byte) (map[string][]string, error) {
 		}
 		items := []*yaml.Node{&node}
 		switch f.Value.(type) {
-		case *list, *allow.List:
+		case *list, *allow.List, *networks:
 			if node.Kind == yaml.SequenceNode {
 				items = node.Content
 			}

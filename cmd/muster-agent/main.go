@@ -11,6 +11,7 @@ import (
 
 	"github.com/muster-hq/muster/agent"
 	"github.com/muster-hq/muster/agent/plugin"
+	"github.com/muster-hq/muster/agent/session"
 )
 
 // version is set by the build: -ldflags "-X main.version=1.2.3".
@@ -51,6 +52,8 @@ Usage:
       execute one and print its document. Nothing is sent.
   muster-agent guard
       Undo a risky change that is not confirmed in time. The agent starts this by itself.
+  muster-agent session
+      Serve one session of muster ssh. The agent starts this by itself.
   muster-agent providers [-o table|json]
       Show which tools manage packages, services and accounts on this machine, and why.
   muster-agent version
@@ -92,6 +95,8 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 		err = providersCommand(ctx, args[1:], stdout, stderr)
 	case "version", "--version", "-version":
 		fmt.Fprintln(stdout, "muster-agent", versionText())
+	case session.Command:
+		err = sessionCommand(ctx, args[1:])
 	case "guard":
 		err = guardCommand(ctx, args[1:], stderr)
 	case "pause", "resume":

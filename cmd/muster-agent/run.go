@@ -51,6 +51,7 @@ type runFlags struct {
 	root      string
 	name      string
 	pluginDir string
+	session   sessionFlags
 	interval  time.Duration
 	step      time.Duration
 	level     slog.Level
@@ -104,6 +105,7 @@ func (f *runFlags) define(fs *flag.FlagSet) {
 	f.defineAllow(fs)
 	fs.Var((*list)(&f.access.Users), "session-users", "run sessions and commands only as this `ACCOUNT`; repeat it for more (default: any)")
 	f.manager.define(fs)
+	f.session.define(fs)
 	fs.BoolVar(&f.simulate, "simulate", false, "with --root: write only files and directories, record all other resources, and run no program of an application")
 	fs.DurationVar(&f.interval, "check-interval", agent.DefaultCheckInterval, "how often watched resources are checked besides events")
 	fs.DurationVar(&f.step, "step-timeout", agent.DefaultStepTimeout, "how long one step of a change may take")
@@ -249,7 +251,7 @@ func runAgent(ctx context.Context, f runFlags, binary *upgrade.Binary, service *
 		Log: log, State: state.Dir, Identity: id, Key: state.Key, Collections: collections,
 		Version: versionText(), CheckInterval: f.interval, StepTimeout: f.step,
 		Access: f.access, Proxy: f.proxy, Binary: binary, Guard: guard, Inventory: machine, Causes: cause.New(logs, causeTimeout),
-		Streams: f.streams(),
+		Streams: f.streams(state, log),
 		Connected: func(up bool) {
 			service.Ready(serviceStatus(up, id))
 			if up && upgrade.OnTrial() {

@@ -96,6 +96,8 @@ func commandLines(file string) map[string]string {
 	lines["store.list@application"], lines["purchased.list@application"], lines["store.show@application"] = "application library list", "application library list", "application library show x"
 	lines["purchased.create@application"] = "application library add x"
 	lines["actions.list"] = "job actions"
+	lines["hostsessions.list"], lines["hostsessions.kill"], lines["hostsessions.recording.show"] = "host session list", "host session kill x", "host session play x"
+	lines["host.ssh.show"], lines["host.ssh.key.show"] = "ssh --stdio root@e/h", "ssh --known-hosts e/h"
 	lines["hosts.list"] += " -o json" // tables have the status, from fleet.hosts.list
 	lines["hosts.show"] += " -o json"
 	nounLines(lines, "orchestrations.handlers", "rollout orchestration handler --orchestration o", all)

@@ -15,7 +15,7 @@ type helpGroup struct{ title, names string }
 func helpGroups() map[string][]helpGroup {
 	return map[string][]helpGroup{
 		"muster": {
-			{"Daily work", "host application setting apply rollout run drift machine inventory"},
+			{"Daily work", "host application setting apply rollout run ssh drift machine inventory"},
 			{"Begin", "dev login logout web context account completion"},
 			{"Describe", "organization environment file parameter template platform distribution"},
 			{"Operate", "change log enrol-token job"},
@@ -24,7 +24,7 @@ func helpGroups() map[string][]helpGroup {
 			{"Nodes", "server cluster"},
 		},
 		"muster host": {
-			{"Look", "list show timeline count trend render link orchestrations"},
+			{"Look", "list show logs session timeline count trend render link orchestrations"},
 			{"Act", "install uninstall reapply run-handler pause resume service package"},
 			{"Pending machines", "accept reject"},
 			{"Describe", "create update edit clone label move delete application platform distribution role group"},

@@ -51,6 +51,7 @@ func hostCommands() []command {
 				"--dry-run asks the machine, and lists what would be removed, what would be restored and what would stay.",
 			example: "  muster host uninstall web1 shop --dry-run\n  muster host uninstall web1 shop --wait\n  muster host uninstall web1 shop --purge --dry-run"},
 		{use: "run-handler HOST APPLICATION HANDLER", short: "Run a handler of an application", route: "host.applications.handler.run", waits: waitsForHost},
+		hostSessionCommand(), hostLogsCommand(),
 		{use: "service", short: "Services of the applications on a host", sub: []command{
 			{use: "restart HOST APPLICATION SERVICE", short: "Restart a service", route: "host.applications.services.restart", waits: waitsForHost},
 			{use: "update HOST APPLICATION SERVICE", short: "Bring a service into the described state", route: "host.applications.services.update", waits: waitsForHost},

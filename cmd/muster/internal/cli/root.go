@@ -77,7 +77,7 @@ func refuseUnknownTopics(root *cobra.Command) {
 // clientCommands returns the commands that share the connection flags, and those for logins.
 func clientCommands(env func(string) string) []*cobra.Command {
 	all := append(nounCommands(), templateCommand(), machineCommand(), driftCommand(), rolloutCommand(), inventoryCommand(), hostCommand(),
-		accountCommand(), logCommand(), clusterCommand(), webCommand())
+		accountCommand(), logCommand(), clusterCommand(), webCommand(), sshCommand())
 	var cmds []*cobra.Command
 	for _, c := range slices.Concat(all, folderCommands(), siteCommands()) {
 		cmds = append(cmds, c.build(env, true))

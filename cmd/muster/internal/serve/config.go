@@ -57,6 +57,7 @@ type config struct {
 	AuditAge     time.Duration
 	Documents    inventory.Retention
 	AuditMiB     int
+	RecordingMiB int
 	WebhookAllow string
 
 	PlatformAllow, DriverDir string
@@ -154,6 +155,7 @@ func (c *config) defineDuties(s *settings) {
 	s.number(&c.Documents.Versions, "document-versions", documents.Versions, 1, 200, "how many versions of each inventory document are kept (1 to 200)")
 	s.duration(&c.AuditAge, "audit-age", 400*day, day, 0, "how long audit records are kept (24h or more)")
 	s.number(&c.AuditMiB, "audit-mib", 8, 1, 1024, "maximum size of each organization's audit log, compressed, in MiB of memory on every node (1 to 1024)")
+	s.number(&c.RecordingMiB, "recording-mib", 1024, 1, 0, "disk space on this node for each organization's recordings of sessions, in MiB; when it is used up, the organization gets no sessions here")
 	s.StringVar(&c.WebhookAllow, "webhook-allow", "", "private networks that webhooks may call, like 10.1.0.0/16,192.168.7.20 (default: none, public addresses only)")
 	s.duration(&c.Changes.Expiry, "change-expiry", 7*day, time.Minute, 0, "how long a change waits for a disconnected agent before it fails (1m or more)")
 	s.duration(&c.Changes.Age, "change-age", 90*day, day, 0, "how long processed changes are kept (24h or more); the last 20 of each host are always kept")

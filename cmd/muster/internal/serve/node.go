@@ -274,7 +274,8 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 	}
 	installs := m.installs(n)
 	machines := duties.queries(n)
-	if err := m.serveBoot(run, c, machines); err != nil {
+	sessions, err := m.serveSessions(run, c, duties.streams)
+	if err = errors.Join(err, m.serveBoot(run, c, machines)); err != nil {
 		return nil, errors.Join(err, c.shutdown(ctx))
 	}
 	rest, err := api.New(api.Config{
@@ -283,7 +284,7 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 		LiveOutput:  agentAPI{n}.live,
 		Discovery:   discoveryAPI{n, m.cfg.enrolTokens(), installs},
 		InstallLine: installs.line, Views: views.OwnProgram(), Fleet: &duties.fleet,
-		Machines: machines, Platforms: machines, Consoles: consoleAPI{machines, n},
+		Machines: machines, Platforms: machines, Consoles: consoleAPI{machines, n}, Sessions: sessions,
 		Ready: func(context.Context) error { return m.ready(n) }, Leads: n.IsLeader, Age: n.Age, Stop: m.stopping(run), PublicURL: m.cfg.PublicURL,
 	})
 	if err != nil {

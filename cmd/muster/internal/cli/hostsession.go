@@ -1,0 +1,129 @@
+package cli
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"io"
+	"regexp"
+	"strings"
+	"time"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/client"
+)
+
+func hostSessionCommand() command {
+	return command{use: "session", short: "Sessions of muster ssh and of the browser's terminal, and their recordings",
+		example: "  muster host session list --open\n  muster host session play 5c1e9a07b2d43f60\n  muster host session kill 5c1e9a07b2d43f60",
+		sub: []command{
+			{use: "list", short: "List the sessions of the last 90 days, newest first", route: "hostsessions.list", list: true,
+				long:    "List your sessions, and all on the hosts where you are in the group admin. Those of deleted hosts stay.",
+				columns: columns("ID", "id", "ENVIRONMENT", "environment", "HOST", "host", "ACCOUNT", "account", "USER", "user", "BEGAN", "began", "ENDED", "ended", "REASON", "reason"),
+				flags: func(f *pflag.FlagSet) {
+					f.String("host", "", "only those on this host, as HOST or ENVIRONMENT/HOST")
+					f.Bool("open", false, "only those that have not ended")
+					limitFlag(f)
+				},
+				request: func(s *session, op *client.Op) error {
+					defer op.Query.Del("order")
+					return newest(s, op)
+				}},
+			{use: "play ID", short: "Play the recording of a session", route: "hostsessions.recording.show", raw: true, without: []string{"environment"}, send: play,
+				long: "Play the output of a session's terminal, with its commands, paths of SFTP and forwards in brackets. Pauses last at most 2\n" +
+					"seconds; into a pipe there are none. It needs the group admin at the host, and is audited.",
+				example: "  muster host session play 5c1e9a07b2d43f60 --speed 4\n  muster host session play 5c1e9a07b2d43f60 | grep -a passwd\n" +
+					"  muster host session play 5c1e9a07b2d43f60 --cast > web1.cast && asciinema play web1.cast",
+				flags: func(f *pflag.FlagSet) {
+					f.Float64("speed", 1, "how many times faster than it happened")
+					f.Bool("cast", false, "print the recording as asciicast v2")
+				}},
+			{use: "kill ID", short: "End a session: your own, or any on a host that you administer", route: "hostsessions.kill", without: []string{"environment"}},
+		}}
+}
+
+const longestPause = 2 * time.Second
+
+func play(s *session, op client.Op) error {
+	if s.on("cast") {
+		return s.cl.Stream(s.ctx, op, nil, 0, s.w)
+	}
+	speed, err := s.cmd.Flags().GetFloat64("speed")
+	if err != nil || !(speed > 0) {
+		return usagef("--speed %s: give a number above 0", s.text("speed"))
+	}
+	var cast bytes.Buffer // all of it, since the server does not wait for a slow reader
+	if err := s.cl.Stream(s.ctx, op, nil, 0, &cast); err != nil {
+		return err
+	}
+	paced := isTerminal(s.w)
+	if paced {
+		defer fmt.Fprint(s.w, "\x1b[m\x1b[?25h\n") // colours and the cursor
+	}
+	return playCast(&cast, s.w, func(pause time.Duration) error {
+		if paced {
+			select {
+			case <-time.After(min(time.Duration(float64(pause)/speed), longestPause)):
+			case <-s.ctx.Done():
+			}
+		}
+		return s.ctx.Err()
+	})
+}
+
+// playCast writes the output in a recording, and calls wait with the time before each part.
+func playCast(cast io.Reader, w io.Writer, wait func(time.Duration) error) error {
+	in := json.NewDecoder(cast)
+	err := in.Decode(new(struct{})) // the header
+	var before float64
+	var filter screenFilter
+	for err == nil && in.More() {
+		var at float64
+		var code, text string
+		if err = in.Decode(&[]any{&at, &code, &text}); err != nil || code != "o" {
+			continue
+		}
+		if err = wait(time.Duration((at - before) * float64(time.Second))); err == nil {
+			_, err = io.WriteString(w, filter.pass(text))
+		}
+		before = at
+	}
+	if err != nil {
+		return fmt.Errorf("playing the recording: %w", err)
+	}
+	return nil
+}
+
+// screenFilter passes text and the escape sequences that draw. The recorded user chose the output, and other sequences could type into the
+// viewer's shell or write to the clipboard.
+type screenFilter struct{ partial string }
+
+var (
+	drawing       = regexp.MustCompile(`^\x1b(\[[0-9;:]{0,64}[@A-HJ-MPSTXdfmr]|\[\?(25|7)[hl]|[78DM]|\(B)`)
+	otherSequence = regexp.MustCompile(`^\x1b(\[[0-?]{0,64}[ -/]{0,2}[@-~]|\][^\x07\x1b\n]{0,256}(\x07|\x1b\\)|[=>])`)
+	unfinished    = regexp.MustCompile(`^\x1b(\[[0-?]{0,64}|\()?$`)
+)
+
+// pass returns what may be printed of the next output.
+func (f *screenFilter) pass(text string) string {
+	var out strings.Builder
+	for text, f.partial = f.partial+text, ""; text != ""; {
+		end := strings.IndexFunc(text, func(r rune) bool { return unicode.IsControl(r) && !strings.ContainsRune("\r\n\t\b", r) })
+		if end < 0 {
+			end = len(text)
+		}
+		out.WriteString(text[:end])
+		if text = text[end:]; text == "" || unfinished.MatchString(text) {
+			f.partial = text
+			break
+		}
+		sequence := drawing.FindString(text)
+		out.WriteString(sequence)
+		_, size := utf8.DecodeRuneInString(text)
+		text = text[max(len(sequence), len(otherSequence.FindString(text)), size):]
+	}
+	return out.String()
+}

@@ -1,0 +1,231 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"net/url"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"syscall"
+
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/spec"
+)
+
+// sshSuffix ends the names of hosts for OpenSSH: [[ORGANIZATION+]ENVIRONMENT+]HOST.muster.
+const sshSuffix = ".muster"
+
+func sshCommand() command {
+	return command{use: "ssh [DESTINATION] [ARGUMENT...]", short: "Open a shell on a host, or run a command there, without an open port", run: runSSH, raw: true, in: []string{"org", "env"},
+		long: `Run OpenSSH's ssh with a connection through the host's agent. The machine needs no sshd and no open port. DESTINATION is
+ACCOUNT@HOST or ACCOUNT@ENVIRONMENT/HOST. Words after -- go to ssh: its options, then a command. The exit status is that of ssh.
+
+You need the group users or admin at the host. Sessions are audited and recorded: see muster host session. One ends after 30
+idle minutes, after 12 hours, or when you lose the right.
+
+With the output of --config in ~/.ssh/config, ssh, scp, sftp, rsync and Ansible reach hosts as HOST.muster,
+ENVIRONMENT+HOST.muster or ORGANIZATION+ENVIRONMENT+HOST.muster. It needs OpenSSH 8.5 or later.`,
+		example: `  muster ssh root@web1
+  muster ssh deploy@Prod/web1 -- df -h /
+  muster ssh root@db1 -- -N -L 5432:localhost:5432
+  muster ssh --config >> ~/.ssh/config && rsync -a site/ deploy@Prod+web1.muster:/srv/`,
+		flags: func(f *pflag.FlagSet) {
+			f.Bool("config", false, "print the lines for ~/.ssh/config, with the flags given here")
+			f.Bool("stdio", false, "for ProxyCommand: connect standard input and output to the SSH server of DESTINATION")
+			f.Bool("known-hosts", false, "for KnownHostsCommand: print the host key of DESTINATION")
+		}}
+}
+
+func runSSH(s *session) error {
+	if s.on("dry-run") {
+		return usagef("a session has no dry run: leave out --dry-run")
+	}
+	config, stdio, knownHosts := s.on("config"), s.on("stdio"), s.on("known-hosts")
+	switch {
+	case config && (stdio || knownHosts || len(s.args) > 0), stdio && knownHosts, (stdio || knownHosts) && len(s.args) > 1:
+		return usagef("give --config alone, or one of --stdio and --known-hosts with a DESTINATION only: see muster ssh --help")
+	case config:
+		return s.printSSHConfig()
+	case len(s.args) == 0:
+		return usagef("muster ssh needs a DESTINATION, like root@web1: see muster ssh --help")
+	}
+	account, params, err := s.destination(s.args[0])
+	switch {
+	case err != nil:
+		return err
+	case stdio:
+		return s.relaySSH(account, params)
+	case knownHosts:
+		key, err := s.hostKey(params)
+		if err == nil {
+			_, err = fmt.Fprintln(s.w, "*", key) // ssh has asked for this host only
+		}
+		return err
+	}
+	return s.proposeHost(params["host"], s.execSSH(account, params, s.args[1:]))
+}
+
+// destination returns the account, which may be "", and the path parameters of a host.
+func (s *session) destination(text string) (account string, params map[string]string, err error) {
+	if at := strings.LastIndexByte(text, '@'); at >= 0 {
+		account, text = text[:at], text[at+1:]
+	}
+	names := strings.SplitN(text, "/", 2)
+	if name, ok := strings.CutSuffix(text, sshSuffix); ok && len(names) == 1 {
+		names = strings.Split(name, "+")
+		for i := range names {
+			if names[i], err = url.PathUnescape(names[i]); err != nil || len(names) > 3 {
+				return "", nil, usagef("%q is no name of a host: write it like Prod+web1.muster", text)
+			}
+		}
+	} else if env := s.text("environment"); len(names) == 2 && env != "" && env != names[0] {
+		return "", nil, usagef("%s is not in environment %q: leave out --environment", text, env)
+	}
+	s.given("organization", "environment") // they are defaults, so they count as read
+	params = map[string]string{}
+	for i, param := range []string{"org", "env", "host"} {
+		if at := i + len(names) - 3; at >= 0 {
+			params[param] = names[at]
+		} else if err := s.named(param, params); err != nil {
+			return "", nil, err
+		}
+	}
+	return account, params, nil
+}
+
+var notInSSHName = regexp.MustCompile(`^-|[^A-Za-z0-9._-]`)
+
+// sshName returns the name of a host for OpenSSH. It is safe in a shell's command line.
+func sshName(params map[string]string) string {
+	var names []string
+	for _, param := range []string{"org", "env", "host"} {
+		names = append(names, notInSSHName.ReplaceAllStringFunc(params[param], func(c string) string {
+			return "%" + strings.ReplaceAll(fmt.Sprintf("% X", c), " ", "%")
+		}))
+	}
+	return strings.Join(names, "+") + sshSuffix
+}
+
+func (s *session) hostKey(params map[string]string) (string, error) {
+	var key spec.SSHHostKey
+	err := s.cl.Call(s.ctx, client.Op{Name: "host.ssh.key.show", Params: params}, &key)
+	return key.Key, err
+}
+
+func (s *session) relaySSH(account string, params map[string]string) error {
+	if account == "" {
+		return usagef("--stdio needs the account: give ACCOUNT@HOST")
+	}
+	reason, err := s.cl.RelaySSH(s.ctx, params, account, s.cmd.InOrStdin(), s.w)
+	if reason != "" {
+		return errors.New("the session has ended: " + reason)
+	}
+	return err
+}
+
+var shellWord = regexp.MustCompile(`^[A-Za-z0-9_./:=,+@-]+$`)
+
+// quoteWord quotes a word for a shell, and for OpenSSH's configuration.
+func quoteWord(word string) string {
+	if shellWord.MatchString(word) {
+		return word
+	}
+	return "'" + strings.ReplaceAll(word, "'", `'"'"'`) + "'"
+}
+
+// sshOptions returns the options with which OpenSSH connects through this program, with the flags that it was given.
+func (s *session) sshOptions() ([]string, error) {
+	self, err := os.Executable()
+	if err != nil {
+		return nil, fmt.Errorf("finding this program: %w", err)
+	}
+	line := quoteWord(self) + " ssh"
+	for _, flag := range s.given("api", "user", "password-file", "appkey-file", "organization", "environment") {
+		value := s.text(flag)
+		if strings.HasSuffix(flag, "-file") {
+			if value, err = filepath.Abs(value); err != nil {
+				return nil, fmt.Errorf("--%s: %w", flag, err)
+			}
+		}
+		line += " " + quoteWord("--"+flag+"="+strings.ReplaceAll(value, "%", "%%"))
+	}
+	return []string{ // %n is the name as it was typed; %h is in lower case
+		"ProxyCommand " + line + " --stdio -- '%r@%n'", "KnownHostsCommand " + line + " --known-hosts -- %n",
+		"StrictHostKeyChecking yes", "HostKeyAlgorithms ssh-ed25519", "ServerAliveInterval 20",
+	}, nil
+}
+
+func (s *session) printSSHConfig() error {
+	options, err := s.sshOptions()
+	if err == nil {
+		_, err = fmt.Fprintf(s.w, "\nHost *%s\n  %s\n", sshSuffix, strings.Join(options, "\n  "))
+	}
+	return err
+}
+
+// execSSH runs ssh with arguments after the name of the host.
+func (s *session) execSSH(account string, params map[string]string, arguments []string) error {
+	if _, err := s.hostKey(params); err != nil { // for a precise error and exit status
+		return err
+	}
+	options, err := s.sshOptions()
+	if err != nil {
+		return err
+	}
+	var argv []string
+	for _, option := range options {
+		argv = append(argv, "-o", option)
+	}
+	if account != "" {
+		argv = append(argv, "-l", account)
+	}
+	cmd := exec.CommandContext(s.ctx, "ssh", append(append(argv, sshName(params)), arguments...)...)
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = s.cmd.InOrStdin(), s.w, s.cmd.ErrOrStderr()
+	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) } // so that it restores the terminal
+	err = cmd.Run()
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
+		return &statusError{status: max(exit.ExitCode(), exitFailed), err: err, printed: true}
+	} else if errors.Is(err, exec.ErrNotFound) {
+		return errors.New("the program ssh is missing: install OpenSSH's client")
+	}
+	return err
+}
+
+func hostLogsCommand() command {
+	return command{use: "logs HOST", short: "Print the journal of a host's machine", route: "host.ssh.key.show", raw: true, send: printJournal,
+		long:    "A short form of muster ssh root@HOST -- journalctl. It needs the same right, and is a session like others.",
+		example: "  muster host logs web1\n  muster host logs web1 -u nginx -f",
+		flags: func(f *pflag.FlagSet) {
+			f.StringArrayP("unit", "u", nil, "only the lines of this systemd unit; repeat it for more")
+			f.BoolP("follow", "f", false, "keep printing new lines")
+			f.UintP("lines", "n", 100, "how many of the last lines")
+			f.String("as", "root", "account that reads the journal")
+		}}
+}
+
+func printJournal(s *session, op client.Op) error {
+	if s.on("dry-run") {
+		return usagef("a session has no dry run: leave out --dry-run")
+	}
+	lines, err := s.cmd.Flags().GetUint("lines")
+	if err != nil {
+		return err
+	}
+	arguments := []string{"-nT", "journalctl", "--no-pager", "--lines=" + strconv.FormatUint(uint64(lines), 10)}
+	for _, unit := range s.list("unit") {
+		arguments = append(arguments, quoteWord("--unit="+unit))
+	}
+	if s.on("follow") {
+		arguments = append(arguments, "--follow")
+	}
+	if err = s.execSSH(s.text("as"), op.Params, arguments); s.ctx.Err() != nil && s.on("follow") {
+		return nil
+	}
+	return err
+}
