@@ -7,6 +7,7 @@ import (
 	"io"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -116,8 +117,8 @@ func fromPlatform[T any](ctx context.Context, ask func() (T, error)) (result T, 
 type admittedPlatforms struct{ platforms Platforms }
 
 // Test implements Platforms.
-func (a admittedPlatforms) Test(ctx context.Context, r state.Reader, orgID string, doc model.Platform, admin bool) error {
-	return onPlatform(ctx, func() error { return a.platforms.Test(ctx, r, orgID, doc, admin) })
+func (a admittedPlatforms) Test(ctx context.Context, r state.Reader, orgID string, doc model.Platform, admin bool, manages orchestrate.Manages) error {
+	return onPlatform(ctx, func() error { return a.platforms.Test(ctx, r, orgID, doc, admin, manages) })
 }
 
 // CheckWrite implements Platforms. It asks no platform.

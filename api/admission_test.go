@@ -18,6 +18,7 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/api/views"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/limits"
 )
@@ -197,7 +198,7 @@ type countedTests struct {
 	asked *atomic.Int32
 }
 
-func (c countedTests) Test(context.Context, state.Reader, string, model.Platform, bool) error {
+func (c countedTests) Test(context.Context, state.Reader, string, model.Platform, bool, orchestrate.Manages) error {
 	c.asked.Add(1)
 	return nil
 }

@@ -67,7 +67,7 @@ func (fakeMachines) Defaults(string) ([]model.Setting, []model.Parameter, map[st
 		map[string][]byte{"machine.fmt": []byte("${_host.name} in ${zone}")}
 }
 
-func (fakeMachines) Test(_ context.Context, _ state.Reader, _ string, doc model.Platform, _ bool) error {
+func (fakeMachines) Test(_ context.Context, _ state.Reader, _ string, doc model.Platform, _ bool, _ orchestrate.Manages) error {
 	for _, s := range doc.Settings {
 		if s.Key == "bad" {
 			return model.Errorf(model.Invalid, "the driver tried the settings: bad")

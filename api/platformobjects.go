@@ -16,7 +16,7 @@ import (
 type Platforms interface {
 	// Test checks the settings of a new platform. admin is set for an administrator of the site. Errors: Forbidden, Invalid (with one
 	// message per problem).
-	Test(ctx context.Context, r state.Reader, orgID string, doc model.Platform, admin bool) error
+	Test(ctx context.Context, r state.Reader, orgID string, doc model.Platform, admin bool, manages orchestrate.Manages) error
 	// CheckWrite refuses platforms and settings in a transaction that would give the caller a hypervisor, and returns warnings about
 	// those that do not reach existing machines at once. It asks no platform. Error: Forbidden.
 	CheckWrite(tx *state.Tx, admin bool) (warnings []string, err error)
@@ -74,12 +74,20 @@ func testPlatform(c *call) error {
 		return err
 	}
 	return askPlatform(c, func(ctx context.Context, view *state.View, at scope) error {
-		return c.srv.cfg.Platforms.Test(ctx, view, at.org.ID, doc, c.caller.admin())
+		return c.srv.cfg.Platforms.Test(ctx, view, at.org.ID, doc, c.caller.admin(), at.manages)
 	})
 }
 
-// checkPlatformWrites runs Platforms.CheckWrite, and keeps its warnings.
-func (c *call) checkPlatformWrites(tx *state.Tx) (err error) {
+// manages implements orchestrate.Manages.
+func (at scope) manages(envID, hostID string) bool {
+	return at.grants.role(envID, hostID).May(auth.Manage)
+}
+
+// checkPlatformWrites checks who may use which hypervisor, and keeps the warnings of Platforms.CheckWrite.
+func (c *call) checkPlatformWrites(tx *state.Tx, at scope) (err error) {
+	if err := orchestrate.GrantHypervisors(tx, at.manages); err != nil {
+		return err
+	}
 	if c.srv.cfg.Platforms != nil {
 		c.machineWarnings, err = c.srv.cfg.Platforms.CheckWrite(tx, c.caller.admin())
 	}

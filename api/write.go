@@ -182,7 +182,7 @@ func (c *call) checkedWrite(tx *state.Tx, write writeFunc) (at scope, value any,
 	if err := at.checkHostLists(tx); err != nil {
 		return at, nil, err
 	}
-	if err := c.checkPlatformWrites(tx); err != nil {
+	if err := c.checkPlatformWrites(tx, at); err != nil {
 		return at, nil, err
 	}
 	if err := orchestrate.CheckQuota(tx); err != nil && !c.endpoint.overQuota {

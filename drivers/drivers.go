@@ -7,6 +7,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"net"
 	"strings"
 	"time"
 
@@ -75,11 +76,22 @@ type Call struct {
 	Owner Owner
 	// Reach limits the addresses to which the driver may connect.
 	Reach Reach
+	// Agent is the way to the platform if that is reached through the agent of a host, and nil otherwise.
+	Agent *Agent
 	// Memory is shared by all calls of the node. A driver counts in it what it keeps of the platform's responses, under
 	// Owner.Organization. nil is no limit.
 	Memory *limits.Shares
 	// OnProgress receives the arguments of Report. It may be nil.
 	OnProgress func(step Step, text string)
+}
+
+// Agent is the way to the hypervisor of a host.
+type Agent struct {
+	Host    string // name
+	URI     string // as the agent reports it
+	Problem string // what a person must change before it can be used; then the other fields may be empty
+	// Dial connects to libvirt's socket, or else to a port of VNC on the loopback. ctx limits only the dialling. Errors are temporary.
+	Dial func(ctx context.Context, vncPort int) (net.Conn, error)
 }
 
 // Text returns a setting as text without surrounding space, and "" if it has no value.

@@ -45,6 +45,7 @@ func (l Linux) Facts() map[string]any {
 		"virtualization": virtualization(vendor+" "+product, valueOf(cpus, "flags", ":")),
 		"vendor":         vendor,
 		"product":        product,
+		"hypervisor":     l.Hypervisor,
 		"timezone":       zone,
 		allow.Fact:       l.Allow.String(),
 	}

@@ -22,9 +22,10 @@ import (
 
 // Linux is the machine that this process runs on.
 type Linux struct {
-	Root      string // directory with the package databases and os-release; "" for /
-	PluginDir string
-	Allow     allow.List // what the server may do
+	Root       string // directory with the package databases and os-release; "" for /
+	PluginDir  string
+	Allow      allow.List // what the server may do
+	Hypervisor string     // URI of the libvirt that the server may use, or ""
 }
 
 // Plugins implements Machine.

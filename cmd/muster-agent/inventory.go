@@ -27,7 +27,7 @@ func (f *runFlags) definePluginDir(fs *flag.FlagSet) {
 }
 
 func (f *runFlags) machine() inventory.Linux {
-	return inventory.Linux{Root: f.root, PluginDir: cmp.Or(f.pluginDir, f.root+defaultPluginDir), Allow: f.access.Allow}
+	return inventory.Linux{Root: f.root, PluginDir: cmp.Or(f.pluginDir, f.root+defaultPluginDir), Allow: f.access.Allow, Hypervisor: f.hypervisor.String()}
 }
 
 // inventoryCommand lists the inventory commands of this machine, or executes the one that args begin with.
@@ -37,6 +37,7 @@ func inventoryCommand(ctx context.Context, args []string, stdout, stderr io.Writ
 	fs.StringVar(&f.root, "root", "", "`DIR` that the agent is confined to")
 	f.definePluginDir(fs)
 	f.defineAllow(fs)
+	f.defineHypervisor(fs)
 	f.manager.define(fs)
 	name := ""
 	if len(args) > 0 && !strings.HasPrefix(args[0], "-") {

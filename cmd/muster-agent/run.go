@@ -23,6 +23,7 @@ import (
 	"github.com/muster-hq/muster/agent/cause"
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/resource/simulated"
+	"github.com/muster-hq/muster/agent/stream"
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/agent/upgrade"
 	"github.com/muster-hq/muster/dispatch/wire"
@@ -55,6 +56,8 @@ type runFlags struct {
 	interval  time.Duration
 	step      time.Duration
 	level     slog.Level
+
+	hypervisor stream.Hypervisor
 }
 
 // list is a flag that may be repeated.
@@ -102,6 +105,7 @@ func (f *runFlags) defineAllow(fs *flag.FlagSet) {
 func (f *runFlags) define(fs *flag.FlagSet) {
 	f.defineConnection(fs)
 	f.definePluginDir(fs)
+	f.defineHypervisor(fs)
 	f.defineAllow(fs)
 	fs.Var((*list)(&f.access.Users), "session-users", "run sessions and commands only as this `ACCOUNT`; repeat it for more (default: any)")
 	f.manager.define(fs)

@@ -57,6 +57,12 @@ func (d DriverQueries) callOf(r state.Reader, w *model.MachineWork) (drivers.Dri
 	if !ok {
 		return nil, c, model.Errorf(model.Conflict, "this server has no driver %s", class)
 	}
+	if model.IsAgentDriver(class) {
+		if err := checkAgentHost(r, p, c); err != nil {
+			return nil, c, err
+		}
+		c.Agent = d.agentOf(r, p.Hypervisor)
+	}
 	for _, key := range driver.Describe().PlatformOnly {
 		if textOf(c.Settings[key]) != textOf(valueAt(r, platformOwners(p), key)) {
 			return nil, c, model.Errorf(model.Conflict, "%s: only the platform or its organization may set this: delete it from the host and its environment", key)
@@ -148,6 +154,9 @@ func distributionOf(r state.Reader, w *model.MachineWork) (*model.DistributionRo
 func (d DriverQueries) inputs(r state.Reader, w *model.MachineWork) string {
 	_, c, _ := d.callOf(r, w) // a call that cannot be made has a digest too
 	parts := []any{c.Settings, c.Reach}
+	if c.Agent != nil {
+		parts = append(parts, c.Agent.URI, c.Agent.Problem)
+	}
 	if w.Provisions() {
 		p, _ := state.Get[model.PlatformRow](r, w.PlatformID)
 		dist, all := distributionOf(r, w)

@@ -76,6 +76,7 @@ func (d *Duty) Run(ctx context.Context) error {
 	ctx, d.stop = context.WithCancelCause(ctx)
 	defer d.stop(nil)
 	d.wg.Go(func() { d.watchPlaces(ctx) })
+	d.wg.Go(func() { d.followHypervisors(ctx) })
 	for ctx.Err() == nil {
 		ws := state.NewWatchSet()
 		d.assignJobs(ctx, d.cfg.Store.Local().Watched(ws))

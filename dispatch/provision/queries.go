@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"maps"
+	"net"
 	"strings"
 
 	"github.com/muster-hq/muster/drivers"
@@ -29,6 +30,8 @@ type DriverQueries struct {
 	Reach func(organization string) drivers.Reach
 	// Memory bounds what drivers keep of the responses of platforms.
 	Memory *limits.Shares
+	// DialHypervisor opens a stream to the hypervisor of an agent, like drivers.Agent.Dial.
+	DialHypervisor func(ctx context.Context, a *model.Agent, vncPort int) (net.Conn, error)
 	// View returns the state with all commits so far.
 	View func(ctx context.Context) (*state.View, error)
 }
@@ -98,12 +101,15 @@ func (d DriverQueries) Defaults(class string) ([]model.Setting, []model.Paramete
 
 // Test lets the driver check the settings of a new platform, if it can. admin is set for an administrator of the site.
 // Errors: Forbidden, Invalid (with one message per problem).
-func (d DriverQueries) Test(ctx context.Context, r state.Reader, orgID string, doc model.Platform, admin bool) error {
+func (d DriverQueries) Test(ctx context.Context, r state.Reader, orgID string, doc model.Platform, admin bool, manages orchestrate.Manages) error {
 	inherited, err := settings(r, lookup.OwnerOfOrganizationID(orgID))
 	if err != nil {
 		return err
 	}
 	call, given := d.organizationCall(r, orgID), map[string]bool{}
+	if call.Agent, err = d.requestedAgent(r, orgID, doc, manages); err != nil {
+		return err
+	}
 	for _, p := range doc.Parameters {
 		call.Settings[p.Key] = p.Value
 	}

@@ -31,7 +31,7 @@ func (d DriverQueries) CheckWrite(tx *state.Tx, admin bool) (warnings []string, 
 	}
 	for _, e := range state.Changed[model.SettingRow](tx) {
 		row := cmp.Or(e.New, e.Old)
-		if row.Owner.Level == model.LevelPlatform && !isMovedLink(e) {
+		if row.Owner.Level == model.LevelPlatform && !orchestrate.IsMovedLink(e) {
 			platforms[row.Owner.ID] = true
 		}
 		if e.New != nil {
@@ -49,11 +49,6 @@ func (d DriverQueries) CheckWrite(tx *state.Tx, admin bool) (warnings []string, 
 		}
 	}
 	return warnings, nil
-}
-
-// isMovedLink reports whether a link has only followed the renaming of its target.
-func isMovedLink(e state.RowChange[model.SettingRow]) bool {
-	return e.Old != nil && e.New != nil && e.Old.Link != e.New.Link && path.Base(e.Old.Link) == path.Base(e.New.Link) && string(e.Old.Value) == string(e.New.Value)
 }
 
 func isUnchanged(e state.RowChange[model.SettingRow]) bool {

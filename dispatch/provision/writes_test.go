@@ -201,8 +201,8 @@ func TestOnlySiteAdministratorChangesPlatformOnTheNode(t *testing.T) {
 		}
 	}
 	doc := model.Platform{Name: "p", Driver: model.Driver{ClassName: libvirt.Class}, Settings: []model.Setting{textSetting(keyURL, localURL)}}
-	s.ExpectError(s.Test(t.Context(), s.DB.Local(), s.Org, doc, member), model.Forbidden, "administrator")
-	s.ExpectError(s.Test(t.Context(), s.DB.Local(), s.Org, doc, admin), model.Invalid, "/nonexistent")
+	s.ExpectError(s.Test(t.Context(), s.DB.Local(), s.Org, doc, member, nil), model.Forbidden, "administrator")
+	s.ExpectError(s.Test(t.Context(), s.DB.Local(), s.Org, doc, admin, nil), model.Invalid, "/nonexistent")
 }
 
 func TestNodeIsReachedOnlyThroughApprovedRows(t *testing.T) {

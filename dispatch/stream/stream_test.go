@@ -2,6 +2,7 @@ package stream_test
 
 import (
 	"context"
+	"crypto/rand"
 	"crypto/tls"
 	"encoding/json"
 	"errors"
@@ -24,16 +25,16 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire/framed"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
-	"github.com/muster-hq/muster/fsm/state/statetest"
 	"github.com/muster-hq/muster/internal/limits"
 	"github.com/muster-hq/muster/internal/poll"
 )
 
 // site has two nodes with a port for agents each. The test gets the requests that would travel on the bus.
 type site struct {
-	t        *testing.T
-	db       *statetest.DB
+	t *testing.T
+	*rulestest.World
 	nodes    map[string]*node
 	requests chan wire.StreamRequest
 }
@@ -46,7 +47,7 @@ type node struct {
 }
 
 func (n *node) Name() string       { return n.name }
-func (n *node) Local() *state.View { return n.site.db.Local() }
+func (n *node) Local() *state.View { return n.site.DB.Local() }
 func (n *node) DialStream(_ context.Context, member string) (net.Conn, error) {
 	if to := n.site.nodes[member]; to != nil {
 		return net.Dial("tcp", to.peers)
@@ -64,7 +65,7 @@ func listen(t *testing.T) net.Listener {
 }
 
 func newSite(t *testing.T, l limits.Limits) *site {
-	s := &site{t: t, db: statetest.New(t, orchestrate.Tables()...), nodes: map[string]*node{}, requests: make(chan wire.StreamRequest, 16)}
+	s := &site{t: t, World: rulestest.New(t), nodes: map[string]*node{}, requests: make(chan wire.StreamRequest, 16)}
 	id := hubIdentity(t)
 	for _, name := range []string{"n1", "n2"} {
 		agents, peers := listen(t), listen(t)
@@ -84,10 +85,14 @@ func newSite(t *testing.T, l limits.Limits) *site {
 }
 
 func (s *site) agent(org, id string) *model.Agent {
-	a := &model.Agent{ID: id, OrgID: org, HostID: "host-" + id}
-	if err := s.db.Update(s.t.Context(), func(tx *state.Tx) error { return state.Put(tx, a) }); err != nil {
-		s.t.Fatal(err)
-	}
+	a := &model.Agent{ID: id, OrgID: s.Org, EnvID: s.Env}
+	s.Do(func(tx *state.Tx) error {
+		host, err := orchestrate.CreateHost(tx, s.Org, s.Env, model.Host{Name: rand.Text()})
+		s.Must(err)
+		a.HostID = host.ID
+		return state.Put(tx, a)
+	})
+	a = &model.Agent{ID: id, OrgID: org, HostID: a.HostID} // limits go by what the caller passes
 	return a
 }
 
@@ -230,7 +235,7 @@ func TestStreamEndsWhenItsAgentIsDeleted(t *testing.T) {
 	call.Request.Addresses = []string{s.nodes["n2"].agents}
 	conn, err := agentstream.Dial(t.Context(), call)
 	if err == nil {
-		err = s.db.Update(t.Context(), func(tx *state.Tx) error { state.Delete[model.Agent](tx, a.ID); return nil })
+		err = s.DB.Update(t.Context(), func(tx *state.Tx) error { state.Delete[model.Agent](tx, a.ID); return nil })
 	}
 	if err != nil {
 		t.Fatal(err)

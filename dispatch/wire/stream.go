@@ -34,6 +34,11 @@ type StreamRequest struct {
 	CA        string   `json:"ca"`                  // SHA-256 of the CA that the nodes present, hexadecimal
 }
 
+// LibvirtParams are the Params of PurposeLibvirt.
+type LibvirtParams struct {
+	VNCPort int `json:"vncPort,omitempty"` // on the machine's loopback, in place of libvirt's socket
+}
+
 // StreamHello is the first message of an agent on a stream.
 type StreamHello struct {
 	ID     string `json:"id"`

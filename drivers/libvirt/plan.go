@@ -37,11 +37,11 @@ func newPlan(c drivers.Call, spec drivers.Spec) (*plan, error) {
 	if target.locate() != nil { // connect reports that
 		return p, err
 	}
-	if pathErr := src.checkPaths(target.endpoint.transport == viaUnix); pathErr != nil {
+	if pathErr := src.checkPaths(target.endpoint.transport); pathErr != nil {
 		p.forbidden, err = true, errors.Join(err, pathErr)
 	}
 	// Root in a container is root on the hypervisor.
-	if own, _ := parseEndpoint(cmp.Or(c.Connection, defaultURL)); c.Handle == "" && target.endpoint.driver == driverLXC && own.driver != driverLXC {
+	if own, _ := parseEndpoint(cmp.Or(c.Connection, defaultURL)); c.Handle == "" && c.Agent == nil && target.endpoint.driver == driverLXC && own.driver != driverLXC {
 		err = errors.Join(err, drivers.Invalid(keyURL, "only a platform or an organization may ask for containers: create a platform with this URL"))
 	}
 	return p, err

@@ -80,15 +80,15 @@ func connect(ctx context.Context, c drivers.Call) (*session, error) {
 	}
 	s.close()
 	if g.memory.wasRefused() {
-		return nil, drivers.Unavailable(keyURL, "the hypervisors of this organization send more at once than this node keeps for it: try again later")
+		return nil, drivers.Unavailable(s.endpoint.addressKey(), "the hypervisors of this organization send more at once than this node keeps for it: try again later")
 	}
 	if hasCode(err, virt.ErrAuthFailed) || hasCode(err, virt.ErrAuthUnavailable) {
-		return nil, drivers.Invalid(keyURL, "%v: add the user who connects to the group libvirt", err)
+		return nil, drivers.Invalid(s.endpoint.addressKey(), "%v: add the user who connects to the group libvirt", err)
 	}
 	if refused(err) {
-		return nil, drivers.Invalid(keyURL, "libvirt refuses it: %s", explain(err))
+		return nil, drivers.Invalid(s.endpoint.addressKey(), "libvirt refuses it: %s", explain(err))
 	}
-	return nil, drivers.Unavailable(keyURL, "libvirtd does not answer, or has closed the connection")
+	return nil, drivers.Unavailable(s.endpoint.addressKey(), "libvirtd does not answer, or has closed the connection")
 }
 
 // identify notes the local hypervisor in a new handle, and returns an error if an existing handle names another one.
@@ -115,12 +115,20 @@ func (s *session) identify() error {
 // locate sets handle and endpoint from the call's handle, or else from its settings.
 func (s *session) locate() (err error) {
 	configured := cmp.Or(s.settings.text(keyURL), defaultURL)
+	if s.call.Agent != nil {
+		configured = s.call.Agent.URI
+	}
 	s.handle = handle{URL: configured, Pool: cmp.Or(s.settings.text(keyPool), "default"), Owner: ownerTag(s.call.Owner)}
 	if s.call.Handle != "" && json.Unmarshal([]byte(s.call.Handle), &s.handle) != nil {
 		return drivers.Final(errors.New("the machine was not created by the libvirt driver"))
 	}
 	s.handle.Key = s.call.Key
-	if s.endpoint, err = parseEndpoint(s.handle.URL); err != nil {
+	if s.call.Agent != nil {
+		err = s.locateAgent()
+	} else {
+		s.endpoint, err = parseEndpoint(s.handle.URL)
+	}
+	if err != nil {
 		return err
 	}
 	if current, err := parseEndpoint(configured); err == nil && current.host == s.endpoint.host && current.transport == viaSSH {

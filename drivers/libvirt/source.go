@@ -81,8 +81,8 @@ func (s source) checkBoot() (err error) {
 }
 
 // checkPaths refuses files of the hypervisor that their author may not name. libvirt would show such a file to the guest, and
-// give it to QEMU's user. local is set if the hypervisor is the node.
-func (s source) checkPaths(local bool) (err error) {
+// give it to QEMU's user.
+func (s source) checkPaths(transport string) (err error) {
 	places := map[string]string{keyImage: s.image, keyKernel: s.boot[keyKernel], keyInitrd: s.boot[keyInitrd]}
 	for _, d := range s.installerDownloads() {
 		delete(places, d.setting)
@@ -90,12 +90,14 @@ func (s source) checkPaths(local bool) (err error) {
 	for _, key := range slices.Sorted(maps.Keys(places)) {
 		switch place := places[key]; {
 		case place == "", isVolume(place), key == keyImage && isURL(place):
+		case transport == viaAgent: // the authors of distributions need not be administrators of the host
+			err = errors.Join(err, drivers.Invalid(key, "a hypervisor that is reached through its agent opens no paths: copy the file into the pool and give its name, or give a URL"))
 		case slices.Contains(strings.Split(place, "/"), ".."):
 			err = errors.Join(err, drivers.Invalid(key, "give a path without .."))
 		case s.origins[key] < model.PathFromDistribution:
 			err = errors.Join(err, drivers.Invalid(key, "only the distribution itself may name a path on the hypervisor, and its first directory must not be a variable: "+
 				"elsewhere give a URL, or the name of a volume of the pool"))
-		case local && s.origins[key] < model.PathFromAdministrator:
+		case transport == viaUnix && s.origins[key] < model.PathFromAdministrator:
 			err = errors.Join(err, drivers.Invalid(key, "the path is on the server's own machine, so an administrator of the site must set it: "+
 				"ask one, or give a URL, or the name of a volume of the pool"))
 		}

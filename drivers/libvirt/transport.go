@@ -25,9 +25,10 @@ const (
 	driverLXC  = "lxc"
 	driverTest = "test"
 
-	viaUnix = "unix"
-	viaTLS  = "tls"
-	viaSSH  = "ssh"
+	viaUnix  = "unix"
+	viaTLS   = "tls"
+	viaSSH   = "ssh"
+	viaAgent = "agent" // no URL names it
 )
 
 // endpoint is a parsed connection URL.
@@ -73,6 +74,8 @@ type dialFunc func(ctx context.Context, network, address string) (net.Conn, erro
 // dial connects to the daemon until ctx ends. tunnel opens connections from the hypervisor; it is nil for TLS.
 func (e endpoint) dial(ctx context.Context, c drivers.Call) (conn net.Conn, tunnel dialFunc, err error) {
 	switch e.transport {
+	case viaAgent:
+		return dialAgent(ctx, c.Agent)
 	case viaTLS:
 		conn, err = e.dialTLS(ctx, c)
 		return conn, nil, err

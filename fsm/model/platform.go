@@ -62,6 +62,8 @@ type PlatformRow struct {
 	Document Platform `json:"document"`
 	// Approved marks a platform on the node itself. An administrator of the site has set it up, and nobody else may change it.
 	Approved bool `json:"approved,omitempty"`
+	// Hypervisor is set on a platform of AgentDriver once an administrator of its host has written to it. Nobody else may change it.
+	Hypervisor *HypervisorGrant `json:"hypervisor,omitempty"`
 }
 
 // Table names the table of platforms.

@@ -48,7 +48,7 @@ type Limits struct {
 
 	// Streams to agents that callers on this node have open or are opening.
 	Streams         int // an organization may use as many as are left
-	StreamsPerAgent int
+	StreamsPerAgent int // a hypervisor needs one for each console that is recorded
 
 	// The leader.
 	FetchedMessages  int // of agents, to be recorded; an organization, and in it an agent, may use as many as are left
@@ -67,7 +67,7 @@ func Default() Limits {
 		LoginsPerSecond: 200, LoginsPerUser: 20, Channels: 32, QueuesPerConnection: 4, ConsumersPerQueue: 64, UnackedMessages: 4096,
 		MessageBytes: 20 << 20, QueueBytes: 64 << 20, BrokerBytes: 256 << 20,
 		MessagesPerSecond: 100, BytesPerSecond: 4 << 20, HeartbeatsPerSecond: 1,
-		Streams: 1024, StreamsPerAgent: 64,
+		Streams: 1024, StreamsPerAgent: 256,
 		FetchedMessages: 20_000, Queries: 256, ComplianceErrors: 1_000, ComplianceBytes: 1 << 20,
 	}
 }

@@ -18,6 +18,7 @@ func FactNames() []string {
 	return []string{
 		"hostname", "os", "osVersion", "osName", "osCodename", "osFamily", "kernel", "kernelName", "architecture", "cpus", "cpuModel",
 		"memoryBytes", "swapBytes", "virtualization", "vendor", "product", "timezone", "bootTime", "uptime", "address", "mac", allow.Fact,
+		model.HypervisorFact,
 	}
 }
 
@@ -119,6 +120,21 @@ func (f Facts) Get(name string, now time.Time) (string, bool) {
 	}
 	value, ok := f[name]
 	return value, ok
+}
+
+// recordHypervisor stores the hypervisor that new facts report, so that the leader need not search the facts of all hosts.
+func recordHypervisor(tx *state.Tx, d *model.DocumentRow, value []byte) error {
+	var facts Facts
+	_ = json.Unmarshal(value, &facts) // it was validated
+	row, ok := state.Edit[model.HypervisorRow](tx, d.HostID)
+	if !ok {
+		row = &model.HypervisorRow{OrgID: d.OrgID, HostID: d.HostID}
+	}
+	if row.URI == facts[model.HypervisorFact] {
+		return nil
+	}
+	row.URI = facts[model.HypervisorFact]
+	return state.Put(tx, row)
 }
 
 // markFactsPending keeps the previous facts for the applications of format 2 on a host, until the new ones are planned.

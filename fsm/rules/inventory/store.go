@@ -130,6 +130,9 @@ func addVersion(tx *state.Tx, d *model.DocumentRow, format string, value []byte,
 		if err := markFactsPending(tx, d, previous.Digest); err != nil {
 			return err
 		}
+		if err := recordHypervisor(tx, d, value); err != nil {
+			return err
+		}
 	}
 	if previous.Version == 0 {
 		return nil

@@ -81,6 +81,23 @@ func TestPlatformOfEC2IsAddedWithItsDefaults(t *testing.T) {
 	p.See("ec2.region", "eu-west-1", "t3.micro")
 }
 
+func TestPlatformBehindAnAgentIsAddedWithItsDefaultsAndTemplates(t *testing.T) {
+	t.Parallel()
+	p := lab.Organization(t, "Behind").Open("{O}/platforms")
+	p.Click("Add platform")
+	p.Fill("Name", "branch")
+	p.Click("Agent")
+	p.Fill("Host of the hypervisor", "Nowhere/hv1")
+	p.Axe()
+	p.Press("Enter")
+	p.See(`there is no host "Nowhere/hv1"`)
+	p.Fill("Host of the hypervisor", "")
+	submitDialog(p)
+	p.See("libvirt.pool", "vm_memory")
+	p.Click("Files")
+	p.See("libvirt.domain.fmt", "libvirt.disk.fmt")
+}
+
 func TestGuideLeadsThroughProvisioningToRepairedDrift(t *testing.T) {
 	t.Parallel()
 	s := lab.Dev(t)

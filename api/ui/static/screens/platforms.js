@@ -13,6 +13,11 @@ const DRIVERS = {
     text: "Creates virtual machines or containers on a hypervisor. Its settings and templates are filled in for you.",
     setting: ["libvirt.connectUrl", "Address of the hypervisor", "Like qemu+ssh://root@hv1.example.org/system. You can set it later."],
   },
+  SynapseAgentDriver: {
+    label: "Agent",
+    text: "Uses libvirt on one of your hosts through its agent, without an inbound port. The host needs hypervisor: in its agent.yaml, and you must be its administrator.",
+    setting: ["agent.host", "Host of the hypervisor", "Like Prod/hv1. You can set it later."],
+  },
   AmazonEc2Driver: {
     label: "EC2",
     text: "Creates instances on Amazon EC2. Afterwards set ec2.accessKey and ec2.secretKey on the platform.",

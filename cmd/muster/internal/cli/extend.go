@@ -50,7 +50,7 @@ func (n noun) extend(c *command) {
 		c.sub = append(c.sub, treeCommand(), collectionCommand(), libraryCommand())
 	case "platform":
 		c.sub[create].flags = plain(func(f *pflag.FlagSet) {
-			f.String("driver", "", "libvirt, ec2, pxe, free, program.NAME, or the full name of a driver's class; implies --default")
+			f.String("driver", "", "libvirt, agent (libvirt through the agent of a host), ec2, pxe, free, program.NAME, or the full name of a driver's class; implies --default")
 			settingFlag(f)
 			f.Bool("default", false, "add the files, parameters and settings that the driver needs")
 			f.Bool("test", false, "check the settings with the driver")

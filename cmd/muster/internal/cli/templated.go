@@ -21,10 +21,10 @@ func (s *session) addDriverAndSettings(doc map[string]any) error {
 	flags := s.cmd.Flags()
 	if flags.Changed("driver") {
 		class := s.text("driver")
-		if name, ok := map[string]string{"libvirt": "LibvirtDriver", "ec2": "AmazonEc2Driver", "pxe": "PxeDriver", "free": "FreeDriver"}[strings.TrimSuffix(strings.ToLower(class), "driver")]; ok {
+		if name, ok := map[string]string{"libvirt": "LibvirtDriver", "agent": "SynapseAgentDriver", "ec2": "AmazonEc2Driver", "pxe": "PxeDriver", "free": "FreeDriver"}[strings.TrimSuffix(strings.ToLower(class), "driver")]; ok {
 			class = "com.guardis.cortex.server.driver." + name
 		} else if !strings.Contains(class, ".") {
-			return usagef("--driver %q: give libvirt, ec2, pxe, free, program.NAME, or the full name of a class", class)
+			return usagef("--driver %q: give libvirt, agent, ec2, pxe, free, program.NAME, or the full name of a class", class)
 		}
 		doc["driver"] = map[string]any{"className": class}
 		if !flags.Changed("default") {

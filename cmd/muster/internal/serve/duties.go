@@ -254,7 +254,7 @@ func (d *duties) queries(n *cluster.Node) provision.DriverQueries {
 	return provision.DriverQueries{
 		Drivers: d.cfg.machines(), MachineToken: d.cfg.enrolTokens().MachineToken,
 		Addresses: func() (string, []string) { return d.installs(n).addresses() },
-		ClusterID: n.ClusterID, View: n.View, Reach: d.cfg.reachOf, Memory: d.platformMemory,
+		ClusterID: n.ClusterID, View: n.View, Reach: d.cfg.reachOf, Memory: d.platformMemory, DialHypervisor: d.dialHypervisor,
 	}
 }
 

@@ -20,7 +20,10 @@ const platformAllowHelp = "what platforms may use besides public addresses: priv
 
 // realDrivers returns the drivers of an ordinary server.
 func realDrivers() map[string]drivers.Driver {
-	return map[string]drivers.Driver{model.FreeDriver: free.Driver{}, libvirt.Class: libvirt.New(), ec2.Class: ec2.New(), pxe.Class: pxe.New()}
+	hypervisors := libvirt.New()
+	return map[string]drivers.Driver{
+		model.FreeDriver: free.Driver{}, libvirt.Class: hypervisors, model.AgentDriver: libvirt.AgentDriver{Driver: hypervisors}, ec2.Class: ec2.New(), pxe.Class: pxe.New(),
+	}
 }
 
 // loadPrograms adds the programs of --driver-dir to the drivers of an ordinary server.

@@ -3,11 +3,13 @@ package serve
 import (
 	"context"
 	"errors"
+	"net"
 	"net/url"
 
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/dispatch/hub"
 	"github.com/muster-hq/muster/dispatch/stream"
+	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/limits"
 )
@@ -36,6 +38,15 @@ func (c *config) newStreams(ctx context.Context, n *cluster.Node) *stream.Switch
 		}
 		return addresses, cluster.BusFingerprint(n.Local()), err
 	}})
+}
+
+// dialHypervisor implements provision.DriverQueries.DialHypervisor.
+func (d *duties) dialHypervisor(ctx context.Context, a *model.Agent, vncPort int) (net.Conn, error) {
+	conn, err := d.streams.Open(ctx, a, wire.StreamRequest{Purpose: wire.PurposeLibvirt, Params: model.ToJSON(wire.LibvirtParams{VNCPort: vncPort})})
+	if err != nil {
+		return nil, err
+	}
+	return conn, nil
 }
 
 // serveAgents serves the port for agents, and what other nodes forward from theirs. With an external broker, the port is for

@@ -1,0 +1,92 @@
+package stream
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"net/url"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/dispatch/wire/framed"
+)
+
+// firstVNCPort is the lowest port that libvirt gives to VNC.
+const firstVNCPort = 5900
+
+// Hypervisor is the libvirt of this machine. It implements flag.Value. The zero value is none, and refuses streams.
+type Hypervisor struct {
+	uri     string
+	sockets []string // tried in order
+}
+
+// String returns the URI, or "".
+func (h *Hypervisor) String() string { return h.uri }
+
+// Set parses a URI like qemu:///system.
+func (h *Hypervisor) Set(uri string) error {
+	invalid := errors.New("give qemu:///system or lxc:///system, optionally with ?socket=PATH")
+	u, err := url.Parse(uri)
+	if err != nil || len(uri) > 200 {
+		return invalid
+	}
+	driver, query := strings.TrimSuffix(u.Scheme, "+unix"), u.Query()
+	socket := query.Get("socket")
+	query.Del("socket")
+	known := []string{"qemu/system", "lxc/system", "lxc/", "test/default"}
+	if socket != "" {
+		known = append(known, "qemu/session")
+	}
+	if !slices.Contains(known, driver+u.Path) || u.Host != "" || u.User != nil || len(query) > 0 || socket != "" && !path.IsAbs(socket) {
+		return invalid
+	}
+	h.uri, h.sockets = uri, []string{socket}
+	if socket == "" { // newer systems have one daemon for each driver
+		h.sockets = []string{"/var/run/libvirt/libvirt-sock", "/var/run/libvirt/virt" + driver + "d-sock"}
+	}
+	return nil
+}
+
+// Serve is the Handler of wire.PurposeLibvirt.
+func (h *Hypervisor) Serve(ctx context.Context, call Call) error {
+	if h.uri == "" {
+		return &Refusal{wire.RefusedForbidden, "the machine offers no hypervisor: see hypervisor in /etc/muster-agent/agent.yaml"}
+	}
+	var params wire.LibvirtParams
+	if err := json.Unmarshal(call.Request.Params, &params); err != nil || params.VNCPort != 0 && params.VNCPort < firstVNCPort {
+		return &Refusal{wire.RefusedInvalid, "the stream is neither for libvirt nor for VNC"}
+	}
+	local, err := h.connect(ctx, params.VNCPort)
+	if err != nil {
+		return err
+	}
+	node, err := Dial(ctx, call)
+	if err != nil {
+		_ = local.Close()
+		return err
+	}
+	go framed.Join(node, local)
+	return nil
+}
+
+func (h *Hypervisor) connect(ctx context.Context, vncPort int) (net.Conn, error) {
+	var dialer net.Dialer
+	if vncPort != 0 {
+		return dialer.DialContext(ctx, "tcp", "127.0.0.1:"+strconv.Itoa(vncPort))
+	}
+	var first error
+	for _, socket := range h.sockets {
+		conn, err := dialer.DialContext(ctx, "unix", socket)
+		if err == nil {
+			return conn, nil
+		}
+		first = cmp.Or(first, err)
+	}
+	return nil, fmt.Errorf("%w: check that libvirtd runs", first)
+}

@@ -1,0 +1,88 @@
+package provision
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"time"
+
+	"github.com/muster-hq/muster/drivers"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// followHypervisors gives each host that reports a hypervisor its platform, until ctx ends.
+func (d *Duty) followHypervisors(ctx context.Context) {
+	_, parameters, files := d.cfg.Defaults(model.AgentDriver)
+	for ctx.Err() == nil {
+		ws := state.NewWatchSet()
+		var retry time.Time
+		for _, id := range orchestrate.HypervisorsToFollow(d.cfg.Store.Local().Watched(ws)) {
+			err := d.update(ctx, func(tx *state.Tx) error { return orchestrate.FollowHypervisor(tx, id, parameters, files) })
+			if err != nil && ctx.Err() == nil {
+				d.cfg.Log.Warn("the platform of a hypervisor cannot be written yet", "host", id, "error", err)
+				retry = time.Now().Add(d.cfg.MaxBackoff)
+			}
+		}
+		wait(ctx, ws, nil, retry)
+		pause(ctx, regroupEvery)
+	}
+}
+
+// agentOf returns the way to the hypervisor that a grant allows. The grant may be nil.
+func (d DriverQueries) agentOf(r state.Reader, grant *model.HypervisorGrant) *drivers.Agent {
+	if grant == nil {
+		return &drivers.Agent{Problem: "an administrator of the hypervisor's host must set this on the platform, as ENVIRONMENT/HOST; after an import, set it again"}
+	}
+	host, ok := state.Get[model.HostRow](r, grant.HostID)
+	if !ok {
+		return &drivers.Agent{Problem: "the host of the hypervisor was deleted: if its machine has enrolled again, an administrator of the new host must set this again"}
+	}
+	a := &drivers.Agent{Host: host.Name}
+	name := orchestrate.HostPath(r, host)
+	if row, ok := state.Get[model.HypervisorRow](r, host.ID); ok {
+		a.URI = row.URI
+	}
+	agent, enrolled := state.Find[model.Agent](r, model.AgentOfHost(host.ID))
+	switch {
+	case !enrolled:
+		a.Problem = fmt.Sprintf("the host %s has no agent: enrol its machine", name)
+	case agent.ID != grant.AgentID:
+		a.Problem = fmt.Sprintf("the agent of %s has enrolled after this was set: an administrator of the host must set it again", name)
+	case a.URI == "":
+		a.Problem = fmt.Sprintf("the agent of %s reports no hypervisor: write hypervisor: qemu:///system to its /etc/muster-agent/agent.yaml, and restart it", name)
+	}
+	a.Dial = func(ctx context.Context, vncPort int) (net.Conn, error) {
+		conn, err := d.DialHypervisor(ctx, agent, vncPort)
+		if err != nil {
+			return nil, fmt.Errorf("the hypervisor %s cannot be reached: %w", name, err)
+		}
+		return conn, nil
+	}
+	return a
+}
+
+// requestedAgent returns the way to the hypervisor of a platform that does not exist yet, and nil for other drivers. Errors: those
+// of orchestrate.HypervisorHost.
+func (d DriverQueries) requestedAgent(r state.Reader, orgID string, doc model.Platform, manages orchestrate.Manages) (*drivers.Agent, error) {
+	if !model.IsAgentDriver(doc.Driver.ClassName) {
+		return nil, nil
+	}
+	for _, s := range doc.Settings {
+		if s.Key == model.AgentHostKey {
+			host, err := orchestrate.HypervisorHost(r, orgID, doc.Name, s, manages)
+			return d.agentOf(r, orchestrate.GrantOf(r, host)), err
+		}
+	}
+	return d.agentOf(r, nil), nil
+}
+
+// checkAgentHost returns Conflict if a level above the platform names another host, since that has no effect.
+func checkAgentHost(r state.Reader, p *model.PlatformRow, c drivers.Call) error {
+	own, ok := state.Get[model.SettingRow](r, model.SettingKey(p.ID, model.AgentHostKey))
+	if ok && textOf(own.Value) != textOf(c.Settings[model.AgentHostKey]) {
+		return model.Errorf(model.Conflict, "%s: only the platform may set this: delete it from the host, its environment and the organization", model.AgentHostKey)
+	}
+	return nil
+}

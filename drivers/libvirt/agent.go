@@ -1,0 +1,73 @@
+package libvirt
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"net"
+	"net/netip"
+	"slices"
+
+	"github.com/muster-hq/muster/drivers"
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+// AgentDriver is the driver of model.AgentDriver: a Driver whose calls have a drivers.Agent in place of a URL.
+type AgentDriver struct{ *Driver }
+
+// Describe implements drivers.Driver.
+func (d AgentDriver) Describe() drivers.Description {
+	about := d.Driver.Describe()
+	about.Name, about.Text = "agent", "libvirt on a host without inbound ports, reached through its agent"
+	about.Connection = model.AgentHostKey
+	return about
+}
+
+// IsLocal implements drivers.Local.
+func (AgentDriver) IsLocal(map[string]json.RawMessage) bool { return false }
+
+// Defaults implements drivers.Defaulter.
+func (d AgentDriver) Defaults() drivers.Defaults {
+	all := d.Driver.Defaults()
+	all.Parameters = slices.DeleteFunc(all.Parameters, func(p model.Parameter) bool {
+		return slices.Contains([]string{keyURL, keySSHKey, keySSHHostKey, keyCACert, keyClientCert, keyClientKey}, p.Key)
+	})
+	return all
+}
+
+// locateAgent sets the endpoint from the handle's URL. Of that only the driver and the path count: the agent chooses the socket.
+func (s *session) locateAgent() error {
+	a := s.call.Agent
+	if a.Problem != "" {
+		return drivers.Invalid(model.AgentHostKey, "%s", a.Problem)
+	}
+	e, err := parseEndpoint(s.handle.URL)
+	if err != nil {
+		return drivers.Invalid(model.AgentHostKey, "the agent reports the hypervisor %.100q, which is no URL like qemu:///system", s.handle.URL)
+	}
+	s.endpoint = endpoint{driver: e.driver, path: e.path, transport: viaAgent, host: a.Host}
+	return nil
+}
+
+// dialAgent connects to the daemon until ctx ends. The tunnel leads to ports of the hypervisor's loopback.
+func dialAgent(ctx context.Context, a *drivers.Agent) (conn net.Conn, tunnel dialFunc, err error) {
+	if conn, err = a.Dial(ctx, 0); err != nil {
+		return nil, nil, drivers.Unavailable(model.AgentHostKey, "%v", err)
+	}
+	context.AfterFunc(ctx, func() { conn.Close() })
+	return conn, func(ctx context.Context, _, address string) (net.Conn, error) {
+		at, err := netip.ParseAddrPort(address)
+		if err != nil || at.Addr() != netip.AddrFrom4([4]byte{127, 0, 0, 1}) {
+			return nil, drivers.Final(errors.New("the agent forwards only 127.0.0.1: let VNC listen there in " + domainFile))
+		}
+		return a.Dial(ctx, int(at.Port()))
+	}, nil
+}
+
+// addressKey returns the setting that says where the hypervisor is.
+func (e endpoint) addressKey() string {
+	if e.transport == viaAgent {
+		return model.AgentHostKey
+	}
+	return keyURL
+}
