@@ -1,7 +1,6 @@
 package api
 
 import (
-	"slices"
 	"strings"
 
 	"github.com/muster-hq/muster/fsm/model"
@@ -10,6 +9,9 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
 )
+
+// maxReportSubject is the length in bytes of a step's name or a question.
+const maxReportSubject = 1024
 
 // bootEndpoints returns the endpoints for installers. They need no credentials, since their addresses are secrets.
 func bootEndpoints() map[string]endpoint {
@@ -102,18 +104,35 @@ func (c *call) asInstaller(message string, write func(tx *state.Tx, i *model.Ins
 	})
 }
 
-// reportInstallation records the progress of an installer. The body is its log, of which the end is kept.
+// reportInstallation records the progress of an installer. The body is its log, of which the end is kept. For a step or a question,
+// its first line names that.
 func reportInstallation(c *call, r state.Reader, i *model.InstanceRow) (any, error) {
-	status := c.params["status"]
-	if !slices.Contains([]string{"started", "done", "failed"}, status) {
-		return nil, model.Errorf(model.Invalid, "an installer reports started, done or failed, not %q", status)
+	status, log, subject := c.params["status"], string(c.body), ""
+	switch status {
+	case "started", "done", "failed":
+	case "step", "question":
+		subject, log, _ = strings.Cut(log, "\n")
+		if len(subject) <= maxReportSubject {
+			subject = strings.TrimSpace(plan.MaskMachineOutput(r, i.HostID, subject))
+		}
+		if subject == "" || len(subject) > maxReportSubject {
+			return nil, model.Errorf(model.Invalid, "the first line of the body must name the %s, in at most %d bytes", status, maxReportSubject)
+		}
+	default:
+		return nil, model.Errorf(model.Invalid, "an installer reports started, step, question, done or failed, not %q", status)
 	}
-	log := plan.StripEscapes(string(c.body))
-	if len(c.body) >= plan.MaxMasked { // the first line may begin within a secret
+	cut := len(log) >= plan.MaxMasked
+	if log = plan.StripEscapes(log); cut { // the first line may begin within a secret
 		_, log, _ = strings.Cut(log[max(0, len(log)-plan.MaxMasked):], "\n")
 	}
 	log = plan.MaskMachineOutput(r, i.HostID, log)
 	return text("recorded\n"), c.asInstaller(status, func(tx *state.Tx, i *model.InstanceRow) error {
+		switch status {
+		case "step":
+			return orchestrate.RecordInstallerStep(tx, i.ID, subject)
+		case "question":
+			return orchestrate.RecordInstallerQuestion(tx, i.ID, subject, log)
+		}
 		return orchestrate.RecordInstallerReport(tx, i.ID, status, log)
 	})
 }

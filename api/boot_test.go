@@ -96,7 +96,7 @@ func TestInstallerAddressesWorkUntilEnrolment(t *testing.T) {
 	s.installer("GET", "/token", "", 200, "muster-enrol-1.")
 	s.installer("GET", "0/token", "", 404, "invalid")
 	s.installer("POST", "/report/started", "", 200, "")
-	s.installer("POST", "/report/bored", "", 400, "started, done or failed")
+	s.installer("POST", "/report/bored", "", 400, "started, step, question, done or failed")
 	s.timelineHas("downloaded ks", `"attempt":2`, "could not download machine.fmt", "downloaded the token", "started")
 	_, secret, _ := strings.Cut(s.link, ".")
 	if strings.Contains(s.log.String()+s.raw("GET", inAcme+"/audit/_export", "").body, secret) {
@@ -122,6 +122,24 @@ func TestFailedInstallerLeavesItsLogWithoutSecrets(t *testing.T) {
 		t.Errorf("failed: %v, log: %q", w.Failed, w.Console[max(0, len(w.Console)-200):])
 	}
 	s.play([]exchange{{"GET", installed, "", 200, `"ERROR"`}})
+}
+
+func TestInstallerReportsStepsAndQuestionsWithoutSecrets(t *testing.T) {
+	t.Parallel()
+	s := newInstallation(t, "", "")
+	s.installer("POST", "/report/step", "\nlog", 400, "must name the step")
+	s.installer("POST", "/report/question", strings.Repeat("x", 1025), 400, "at most 1024 bytes")
+	s.installer("POST", "/report/step", "partman", 200, "")
+	s.installer("POST", "/report/question", "Use \x1b[31ms3cret?\n"+strings.Repeat("noise\n", 20000)+"s3cret is wrong\n", 200, "")
+	s.play([]exchange{{"GET", installed + "/instance/", "", 200, `"waiting":"the installer waits at a question: Use ********?"`}})
+	if w, _ := state.Get[model.MachineWork](s.db.Local(), s.instance.ID); !strings.HasSuffix(w.Console, "noise\n******** is wrong\n") {
+		t.Errorf("the log ends with %q", w.Console[max(0, len(w.Console)-200):])
+	}
+	s.installer("POST", "/report/step", "s3cret", 200, "")
+	s.timelineHas("is at step partman", "question: Use ********?", "is at step ********")
+	if a := s.raw("GET", installed+"/instance/", ""); strings.Contains(a.body, "question") {
+		t.Errorf("the question stays after the next step: %s", a.body)
+	}
 }
 
 func TestErrorsOfMachineTemplatesRevealNoSecret(t *testing.T) {

@@ -152,6 +152,9 @@ func (d *Dispatcher) awaitAnswer(ctx context.Context, hostID string, q *pendingQ
 func (d *Dispatcher) reachable(r state.Reader, hostID string) (*model.Agent, error) {
 	a, ok := state.Find[model.Agent](r, model.AgentOfHost(hostID))
 	if !ok {
+		if i, ok := state.Get[model.InstanceRow](r, hostID); ok && i.Agentless {
+			return nil, model.Errorf(model.Conflict, "this needs the agent of the host, but %s", model.NoAgent)
+		}
 		return nil, model.Errorf(model.Conflict, "the machine of the host has no agent yet: wait until it has enrolled")
 	}
 	if p, ok := state.Get[model.Presence](r, a.ID); !ok || !p.Up {

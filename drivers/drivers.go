@@ -143,6 +143,8 @@ type Spec struct {
 	HostID                          string
 	// Token is the enrolment token of the machine's agent. It is secret, and valid once and only for this machine.
 	Token string
+	// Agentless is true for a machine that gets no agent. Its token enrols nothing, and its user data or answer file reports done.
+	Agentless bool
 	// Distribution is the operating system, or nil if the host has none.
 	Distribution *Distribution
 	// Bus holds the addresses of the bus, as machines reach it.
@@ -218,6 +220,8 @@ type Machine struct {
 	Progress   string            // while Preparing, such as "copying image debian-13: 41 %"
 	// Reason says why the machine is Paused, Stopped or Failed, or what may keep a Running one from booting.
 	Reason string
+	// Booted is true if Create knows that the first boot of an agentless machine is over, so that no report is awaited.
+	Booted bool
 }
 
 // finalError marks an error that retrying cannot fix.

@@ -16,7 +16,7 @@ var templates embed.FS
 func Of(flavor string) (content []byte, used []model.Parameter) {
 	name := map[string]string{
 		"centos": "kickstart", "fedora": "kickstart", "debian": "preseed.cfg", "opensuse": "autoinst.xml",
-		"ubuntu": "autoinstall.yaml", "cloud-init": "cloud-init.yaml",
+		"ubuntu": "autoinstall.yaml", "cloud-init": "cloud-init.yaml", "windows": "windows.ps1",
 	}[flavor]
 	content, err := templates.ReadFile("templates/" + name + ".fmt")
 	if err != nil {
@@ -38,6 +38,7 @@ func parameters() []model.Parameter {
 	const (
 		word = `{"type":"string","pattern":"^[A-Za-z0-9_./:@+-]+$"}`
 		hash = `{"type":"string","secret":true,"pattern":"^([$][A-Za-z0-9./$=,]+)?$"}`
+		text = `{"type":"string","secret":true,"pattern":"^[ -&(-;=?-~]*$"}`
 		keys = `{"type":"string","pattern":"^[^'\"\\\\]*$"}`
 	)
 	parameter := func(key, name, value, schema, description string) model.Parameter {
@@ -54,5 +55,6 @@ func parameters() []model.Parameter {
 		parameter("install_timezone", "Time zone", "UTC", word, "Such as Europe/Brussels"),
 		parameter("root_password_hash", "Hash of the root password", "", hash, "As openssl passwd -6 prints it; without it, root has no password login"),
 		parameter("root_ssh_keys", "SSH keys of root", "", keys, "Public keys, one on each line, without quotes"),
+		parameter("administrator_password", "Password of the administrator", "", text, "In ASCII, without ' < >; without it, the account stays as the image has it"),
 	}
 }

@@ -86,7 +86,7 @@ func own() []Section {
 				Doc: "returns the enrolment token to an installer, until the machine's agent enrols."},
 			{Name: "boot.report", Method: POST, Path: "/boot/{link}/report/{status}", Status: 200, Public: true, NoTransaction: true,
 				Body: raw(MediaBytes), Response: raw(MediaPlain),
-				Doc: "records the progress of an installer. The body is its log."},
+				Doc: "records the progress of an installer. The body is its log, after a line that names the step or the question."},
 			{Name: "host.machine.console.show", Method: GET, Path: "{H}/machine/console", Status: 200, Response: jsonOf[ConsoleOutput](),
 				Query: []Param{
 					param[string]("after", "Cursor of the previous response."),

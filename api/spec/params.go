@@ -86,7 +86,7 @@ func (r Route) PathParams() []Param {
 		"type": "Collection of the resource, such as files.", "coll": "Collection of the sensor, such as hosts.", "sensor": "Name of the sensor.",
 		"num": "Number of the change.", "rollout": "ID of the rollout.", "flavor": "Name of the flavor.", "run": "ID of the run.",
 		"command": "Name of the inventory command.", "design": "Name of the design document.", "view": "Name of the view.",
-		"uuid": "ID or name of the application.", "token": "Secret of the link.", "link": "Secret of the machine's installer.", "status": "What the installer reports: started, done or failed.",
+		"uuid": "ID or name of the application.", "token": "Secret of the link.", "link": "Secret of the machine's installer.", "status": "What the installer reports: started, step, question, done or failed.",
 	}
 	for _, t := range model.Types() {
 		if docs[t.Param] == "" {

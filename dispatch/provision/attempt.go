@@ -1,6 +1,7 @@
 package provision
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -31,6 +32,8 @@ type attempt struct {
 	driver drivers.Driver
 	call   drivers.Call
 	spec   drivers.Spec // once it was needed
+
+	question string // the progress to show while the console ends with a question
 }
 
 // attempt calls the driver for the current step of w. The call ends when it has reported no progress for CallTimeout.
@@ -95,6 +98,9 @@ func (a *attempt) provision(ctx context.Context) (answer result, err error) {
 	}
 	if limit > 0 && !a.w.Since.IsZero() && time.Since(a.w.Since) >= limit {
 		return a.timedOut(limit), nil
+	}
+	if failure, overdue := a.checkQuestion(); overdue {
+		return failure, nil
 	}
 	if err := a.resumeIfAsked(ctx); err != nil {
 		return answer, err
@@ -168,10 +174,11 @@ func (a *attempt) create(ctx context.Context) (result, error) {
 	}
 	a.previous = m
 	answer := resultOf(m)
+	answer.Booted = m.Booted || a.w.Do == model.ActionAttach
 	switch m.State {
 	case drivers.Preparing:
 		answer.Next = model.StepCall
-		a.progress.report(string(m.Step), m.Progress)
+		a.progress.report(string(m.Step), cmp.Or(a.question, m.Progress))
 	case drivers.Starting:
 		answer.Next = model.StepBoot
 	default:
@@ -194,20 +201,20 @@ func (a *attempt) awaitAgent(ctx context.Context) result {
 	answer.Next = a.w.Step
 	switch m.State {
 	case drivers.Stopped:
-		answer.Error = withReason("the machine stopped before its agent enrolled", m) + "; provision the host again to start it"
+		answer.Error = withReason("the machine stopped before "+a.goal(), m) + "; provision the host again to start it"
 		answer.Final = true
 	case drivers.Paused:
 		text = withReason("the machine is paused", m) + " (muster machine resume HOST)"
 	case drivers.Running:
-		answer.Next = model.StepEnrol
+		answer.Next, answer.Booted = model.StepEnrol, a.w.Do == model.ActionAttach
 		if time.Since(a.w.Since) > silenceLimit && m.Properties["ip.eth0"] == "" && (a.cfg.ConsoleTail == nil || a.cfg.ConsoleTail(a.id) == "") {
 			text = m.Reason
 		}
-		if m.Properties["ip.eth0"] != "" && a.driver.Describe().Connection != "" {
+		if m.Properties["ip.eth0"] != "" && a.driver.Describe().Connection != "" && !a.agentless() {
 			text = a.cfg.loopbackWarning()
 		}
 	}
-	if text != "" || a.w.Progress != "" {
+	if text = cmp.Or(a.question, text); text != "" || a.w.Progress != "" {
 		a.progress.report(a.w.Stage, text)
 	}
 	return answer
@@ -215,6 +222,9 @@ func (a *attempt) awaitAgent(ctx context.Context) result {
 
 // timedOut returns the failure of a machine whose agent is overdue.
 func (a *attempt) timedOut(limit time.Duration) result {
+	if a.agentless() {
+		return a.firstBootTimedOut(limit)
+	}
 	text := fmt.Sprintf("the machine's agent has not enrolled within %s (setting %s)", limit, timeoutSetting)
 	if a.w.Progress != "" {
 		text += ": " + a.w.Progress
@@ -226,6 +236,32 @@ func (a *attempt) timedOut(limit time.Duration) result {
 		}
 	}
 	return result{Final: true, Error: text + ".\nSee muster machine console; the host becomes ready once the agent enrols"}
+}
+
+// firstBootTimedOut returns the failure of an agentless machine whose report is overdue.
+func (a *attempt) firstBootTimedOut(limit time.Duration) result {
+	text := fmt.Sprintf("the machine has not reported done within %s (setting %s)", limit, timeoutSetting)
+	if a.w.Progress != "" {
+		text += ": " + a.w.Progress
+	}
+	if a.cfg.Addresses != nil {
+		node, _ := a.cfg.Addresses()
+		text += ".\nIt has to run its user data or answer file, and to reach " + node + " (server option --public-url)"
+	}
+	return result{Final: true, Error: text + ".\nSee muster machine console; the host becomes ready once the report arrives"}
+}
+
+func (a *attempt) agentless() bool {
+	i, ok := state.Get[model.InstanceRow](a.view, a.w.HostID)
+	return ok && i.Agentless
+}
+
+// goal names what ends the provisioning.
+func (a *attempt) goal() string {
+	if a.agentless() {
+		return "it reported done"
+	}
+	return "its agent enrolled"
 }
 
 func (a *attempt) cleanUp(ctx context.Context) (result, error) {

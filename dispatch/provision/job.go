@@ -30,6 +30,7 @@ type job struct {
 	event    chan struct{} // signals that the platform has reported a change of the machine
 	progress *progress
 	previous drivers.Machine // the last response of Create
+	prompt   prompt
 
 	committing sync.Mutex // keeps progress and results in order
 }

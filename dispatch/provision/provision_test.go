@@ -1,11 +1,13 @@
 package provision_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -139,6 +141,7 @@ type fixture struct {
 	fake      *fakeDriver
 	serves    drivers.Driver // fake, or a driver around it
 	org, host string
+	console   atomic.Pointer[string]
 }
 
 func newFixture(t *testing.T) *fixture {
@@ -266,7 +269,7 @@ func (w *fixture) lead(l *leader) (kill, stop func()) {
 	done := make(chan error, 1)
 	duty := provision.New(provision.Config{
 		Epoch: 1, Term: 1, Store: l, DriverQueries: w.queries(), Log: slog.New(slog.DiscardHandler),
-		ConsoleTail: func(string) string { return "Kernel panic\n" },
+		ConsoleTail: func(string) string { return *cmp.Or(w.console.Load(), new("Kernel panic\n")) },
 	})
 	go func() { done <- duty.Run(ctx) }()
 	kill = func() {

@@ -37,7 +37,7 @@ func (d DriverQueries) spec(r state.Reader, w *model.MachineWork) (drivers.Spec,
 	}
 	s := drivers.Spec{
 		Organization: doc.Organization, Environment: doc.Environment, Host: doc.Host, HostID: w.HostID, Token: boot.Token,
-		Bus: boot.Bus, URLs: map[string]string{}, ReportURL: boot.URL("report"),
+		Agentless: i.Agentless, Bus: boot.Bus, URLs: map[string]string{}, ReportURL: boot.URL("report"),
 		Installer: drivers.InstallerReport(w.Installer), Retries: w.Retries, Installations: len(w.Boots), Enrolled: !i.Provisioning,
 		Render: func(_ context.Context, of drivers.FileOf, name string, vars map[string]any) ([]byte, error) {
 			render, boot := plan.RenderPlatformFile, boot

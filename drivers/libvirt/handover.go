@@ -88,6 +88,9 @@ func (p *plan) seed(ctx context.Context) ([]byte, error) {
 		"cat >/etc/muster-agent/agent.yaml <<'END'\nbus: [\"" + strings.Join(p.spec.Bus, `", "`) + "\"]\nEND\n" +
 		"systemctl --no-block start muster-agent\n"
 	files := map[string][]byte{"meta-data": meta, "vendor-data": []byte(vendor), userDataFile: []byte("#cloud-config\n{}\n")}
+	if p.spec.Agentless {
+		delete(files, "vendor-data")
+	}
 	for _, name := range []string{userDataFile, "network-config"} {
 		if slices.Contains(p.files, name) {
 			text, err := p.render(ctx, drivers.OfDistribution, name, p.firstMode())

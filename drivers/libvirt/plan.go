@@ -12,6 +12,7 @@ import (
 	"libvirt.org/go/libvirtxml"
 
 	"github.com/muster-hq/muster/drivers"
+	"github.com/muster-hq/muster/fsm/model"
 )
 
 // plan is what a machine is to become, for one call of Check or Create.
@@ -39,6 +40,11 @@ func newPlan(c drivers.Call, spec drivers.Spec) (*plan, error) {
 	}
 	if pathErr := src.checkPaths(target.endpoint.transport); pathErr != nil {
 		p.forbidden, err = true, errors.Join(err, pathErr)
+	}
+	if spec.Agentless && src.kernel == "" && target.endpoint.driver == driverLXC {
+		err = errors.Join(err, drivers.Invalid(model.ProvisionAgent, "a container gets no user data, so it cannot report done: use a virtual machine, or an image with the agent"))
+	} else if spec.Agentless && src.kernel == "" && o.handover == "firmware" {
+		err = errors.Join(err, drivers.Invalid(keyHandover, "a machine without an agent needs its user data: give auto or seed"))
 	}
 	// Root in a container is root on the hypervisor.
 	if own, _ := parseEndpoint(cmp.Or(c.Connection, defaultURL)); c.Handle == "" && c.Agent == nil && target.endpoint.driver == driverLXC && own.driver != driverLXC {

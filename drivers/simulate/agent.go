@@ -19,7 +19,7 @@ const restartDelay = 2 * time.Second
 
 // start starts the agent of a machine, unless it is running. The caller holds the machine's lock.
 func (d *Driver) start(m *machine) {
-	if m.stop != nil || d.ctx.Err() != nil {
+	if m.stop != nil || m.Token == "" || d.ctx.Err() != nil {
 		return
 	}
 	ctx, cancel := context.WithCancel(d.ctx)

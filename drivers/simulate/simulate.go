@@ -51,7 +51,7 @@ type record struct {
 	Key        string            `json:"key"`
 	Owner      drivers.Owner     `json:"owner"`
 	Host       string            `json:"host"`
-	Token      string            `json:"token"` // secret
+	Token      string            `json:"token"` // secret; "" if the machine has no agent
 	State      drivers.State     `json:"state"`
 	Properties map[string]string `json:"properties"`
 }
@@ -197,6 +197,9 @@ func (d *Driver) create(ctx context.Context, c drivers.Call, s drivers.Spec, pro
 		return drivers.Machine{}, drivers.Final(errors.New("the machine was destroyed"))
 	}
 	m := &machine{dir: d.dirOf(c.Key), record: record{Key: c.Key, Owner: c.Owner, Host: s.Host, Token: s.Token, State: drivers.Running, Properties: facts(c.Key, s.Host, props)}}
+	if s.Agentless {
+		m.Token = ""
+	}
 	if err := os.MkdirAll(filepath.Join(m.dir, "root"), 0o700); err != nil {
 		return drivers.Machine{}, fmt.Errorf("create the machine's directory: %w", err)
 	}
@@ -233,7 +236,7 @@ func (m *machine) save() error {
 }
 
 func (m *machine) report() drivers.Machine {
-	return drivers.Machine{Handle: filepath.Base(m.dir), State: m.State, Properties: maps.Clone(m.Properties)}
+	return drivers.Machine{Handle: filepath.Base(m.dir), State: m.State, Properties: maps.Clone(m.Properties), Booted: m.Token == ""}
 }
 
 // Status implements drivers.Driver.

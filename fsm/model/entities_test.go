@@ -151,7 +151,7 @@ func TestDefinitionsAreChecked(t *testing.T) {
 }
 
 func TestFlavors(t *testing.T) {
-	if got := model.FlavorNames(); got != "centos, cloud-init, debian, fedora, opensuse, ubuntu" {
+	if got := model.FlavorNames(); got != "centos, cloud-init, debian, fedora, opensuse, ubuntu, windows" {
 		t.Errorf("flavors %s", got)
 	}
 	ids := map[string]bool{}

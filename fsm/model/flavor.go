@@ -27,6 +27,13 @@ const (
 // FlavorImage is the setting that names a disk image. A distribution that has it needs no installer.
 const FlavorImage = "image"
 
+// The setting of a distribution that says whether its machines get an agent, and its values.
+const (
+	ProvisionAgent = "provision.agent"
+	AgentInstall   = "install" // the default
+	AgentNone      = "none"
+)
+
 // PathKeys returns the settings of a distribution that may name a file on a platform.
 func PathKeys() []string { return []string{FlavorImage, FlavorKernel, FlavorInitrd} }
 
@@ -66,7 +73,7 @@ func Flavors() []Flavor {
 		flavor("debian", "Debian, installed by its installer with a preseed file", "preseed.cfg",
 			"/main/installer-amd64/current/images/netboot/debian-installer/amd64/linux",
 			"/main/installer-amd64/current/images/netboot/debian-installer/amd64/initrd.gz", "http://deb.debian.org/debian/dists/stable",
-			"auto=true priority=critical DEBIAN_FRONTEND=text url="+answers+" ---"+console),
+			"auto=true priority=critical DEBIAN_FRONTEND=text TERM=dumb DEBCONF_DEBUG=5 url="+answers+" ---"+console),
 		flavor("fedora", "Fedora, installed by Anaconda with a kickstart file", "kickstart",
 			"/images/pxeboot/vmlinuz", "/images/pxeboot/initrd.img", "http://download.fedoraproject.org/pub/fedora/linux/releases/43/Server/x86_64/os", anaconda),
 		flavor("opensuse", "openSUSE, installed by AutoYaST", "autoinst.xml",
@@ -75,6 +82,8 @@ func Flavors() []Flavor {
 		flavor("ubuntu", "Ubuntu, installed by its server installer with autoinstall", "user-data",
 			"/netboot/amd64/linux", "/netboot/amd64/initrd", "http://releases.ubuntu.com/24.04",
 			"autoinstall ip=dhcp url=${mirror}/ubuntu-24.04.3-live-server-amd64.iso cloud-config-url="+answers+" ---"+console),
+		flavor("windows", "An image of Windows with cloudbase-init, which gets no agent; needs the setting image", "user-data", "", "", "", "").
+			with(ProvisionAgent, "Agent", AgentNone).with("provision.timeout", "Minutes for the first boot", "60"),
 	}
 }
 
@@ -84,14 +93,18 @@ func flavor(name, description, config, kernel, initrd, mirror, args string) Flav
 		{FlavorConfig, "Answer file", config}, {FlavorKernel, "Path of the kernel", kernel}, {FlavorInitrd, "Path of the initial RAM disk", initrd},
 		{FlavorMirror, "Mirror", mirror}, {FlavorArgs, "Kernel parameters", args},
 	} {
-		if p[2] == "" {
-			continue
+		if p[2] != "" {
+			f = f.with(p[0], p[1], p[2])
 		}
-		value, _ := json.Marshal(p[2]) // a string cannot fail
-		f.Parameters = append(f.Parameters, Parameter{
-			UUID: flavorID(name + " " + p[0]), Version: 1, Name: p[1], Key: p[0], Value: value, Schema: json.RawMessage(`{"type":"string"}`),
-		})
 	}
+	return f
+}
+
+// with returns the flavor with another parameter.
+func (f Flavor) with(key, name, value string) Flavor {
+	f.Parameters = append(f.Parameters, Parameter{
+		UUID: flavorID(f.Name + " " + key), Version: 1, Name: name, Key: key, Value: ToJSON(value), Schema: json.RawMessage(`{"type":"string"}`),
+	})
 	return f
 }
 

@@ -22,6 +22,7 @@ const (
 const (
 	SynapseUp   = "Up"
 	SynapseDown = "Down"
+	SynapseNone = "None" // the machine is agentless
 )
 
 // Property is a fact of a machine, as text.
@@ -61,6 +62,7 @@ type InstanceRow struct {
 	Created    time.Time  `json:"created"`
 
 	Provisioning bool   `json:"provisioning,omitempty"` // its agent has not enrolled yet
+	Agentless    bool   `json:"agentless,omitempty"`    // it gets no agent: its provisioning ends with the report done
 	Installs     int    `json:"installs,omitempty"`     // changes below this number belong to the provisioning
 	PlatformID   string `json:"platformId,omitempty"`   // the platform that made the machine; "": none
 	Handle       string `json:"handle,omitempty"`       // the driver's id of the machine
@@ -96,6 +98,9 @@ func (i *InstanceRow) Ranges() []string {
 
 // WithAddress returns the range of the instance, or of the destruction, that holds a MAC address in lower case with colons.
 func WithAddress(mac string) string { return "mac/" + mac }
+
+// NoAgent says why an agentless host gets no applications and no actions of an agent.
+const NoAgent = "it has no agent (" + ProvisionAgent + " is " + AgentNone + ")"
 
 // InstanceWithID returns the range of the one instance with an id.
 func InstanceWithID(id string) string { return "id/" + id }

@@ -58,12 +58,12 @@ type MachineWork struct {
 	Inputs   string    `json:"inputs,omitempty"`   // digest of the settings and templates with which the last attempt failed
 	Retries  int       `json:"retries,omitempty"`  // how often it was started again after it had failed
 
-	Stage     string    `json:"stage,omitempty"`     // the current step of the timeline
-	Progress  string    `json:"progress,omitempty"`  // its text
-	Since     time.Time `json:"since,omitzero"`      // when the machine was started; the time limit counts from here
-	Installer string    `json:"installer,omitempty"` // the installer's last report: started, done or failed
-	Console   string    `json:"console,omitempty"`   // the end of the console output or the installer's log, once it has failed
-	Boots     []string  `json:"boots,omitempty"`     // ids of the network boots that got the installer since a person's request
+	Stage    string    `json:"stage,omitempty"`    // the current step of the timeline
+	Progress string    `json:"progress,omitempty"` // its text
+	Since    time.Time `json:"since,omitzero"`     // when the machine was started; the time limit counts from here
+	Console  string    `json:"console,omitempty"`  // the end of the console output or the installer's log, after a failure or a question
+	Boots    []string  `json:"boots,omitempty"`    // ids of the network boots that got the installer since a person's request
+	InstallerState
 
 	Remains
 	Image *Image `json:"image,omitempty"` // to be created
@@ -84,6 +84,16 @@ const (
 	PowerAddress  = PowerPrefix + "address"
 	PowerPassword = PowerPrefix + "password"
 )
+
+// InstallerState is what is known of the installer on a machine.
+type InstallerState struct {
+	Installer string    `json:"installer,omitempty"` // its last report of started, done and failed
+	Question  string    `json:"question,omitempty"`  // at which it has reported that it waits
+	Asked     time.Time `json:"asked,omitzero"`      // when it reported that
+}
+
+// WaitsAtQuestion begins the text that shows an installer's question.
+const WaitsAtQuestion = "the installer waits at a question: "
 
 // Table names the table of work on machines.
 func (*MachineWork) Table() string { return "machinework" }

@@ -16,12 +16,13 @@ const (
 	StatusOffline        HostStatus = "offline"
 	StatusNotApplied     HostStatus = "not-applied"
 	StatusInSync         HostStatus = "in-sync"
+	StatusNoAgent        HostStatus = "no-agent"
 	StatusNotProvisioned HostStatus = "not-provisioned"
 )
 
 // HostStatuses returns all statuses, the most urgent first.
 func HostStatuses() []HostStatus {
-	return []HostStatus{StatusFailed, StatusDrifted, StatusUpdating, StatusOffline, StatusNotApplied, StatusInSync, StatusNotProvisioned}
+	return []HostStatus{StatusFailed, StatusDrifted, StatusUpdating, StatusOffline, StatusNotApplied, StatusInSync, StatusNoAgent, StatusNotProvisioned}
 }
 
 // StatusCounts are numbers of hosts by status.

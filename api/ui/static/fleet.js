@@ -12,6 +12,7 @@ export const hostStates = {
   offline: { kind: "offline", word: "Offline" },
   "not-applied": { kind: "unapplied", word: "Not applied" },
   "in-sync": { kind: "ok", word: "In sync" },
+  "no-agent": { kind: "none", word: "No agent" },
   "not-provisioned": { kind: "none", word: "Not provisioned" },
 };
 

@@ -205,7 +205,11 @@ func (r *Recorder) Read(hostID, after string) (text, cursor string, err error) {
 	}
 	if failed && w.Console != rec.failure {
 		if rec.failure = w.Console; !bytes.Contains(rec.text, []byte(w.Console)) {
-			rec.add("\n--- saved when provisioning failed ---\n" + w.Console)
+			when := "provisioning failed"
+			if !w.Failed {
+				when = "the installer asked"
+			}
+			rec.add("\n--- saved when " + when + " ---\n" + w.Console)
 		}
 	}
 	if len(rec.text) == 0 && rec.err != nil && !working && i.State == model.InstanceRunning {

@@ -12,6 +12,9 @@ import (
 func HostWaits(r state.Reader, hostID string) string {
 	a, ok := state.Find[model.Agent](r, model.AgentOfHost(hostID))
 	if !ok {
+		if i, ok := state.Get[model.InstanceRow](r, hostID); ok && i.Agentless {
+			return model.NoAgent
+		}
 		return "no agent has enrolled for this host yet"
 	}
 	if why := busWaits(r); why != "" { // it hides whether agents are connected

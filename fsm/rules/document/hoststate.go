@@ -47,7 +47,7 @@ func (a Awaited) AddTo(doc *model.Host) {
 	}
 }
 
-// SetOwnState sets the state of a host without what it awaits. The host is idle if it has a working machine and no open change.
+// SetOwnState sets the state of a host without what it awaits. The host is idle if it has a working machine with an agent, and no open change.
 func SetOwnState(r state.Reader, doc *model.Host, hostID string) (idle bool) {
 	instance, ok := state.Get[model.InstanceRow](r, hostID)
 	if !ok {
@@ -66,6 +66,10 @@ func SetOwnState(r state.Reader, doc *model.Host, hostID string) (idle bool) {
 			doc.State, doc.Reason = model.HostError, "its machine could not be made: "+instance.Error
 			doc.Sync = model.SyncUnknown
 		}
+		return false
+	}
+	if instance.Agentless {
+		doc.State, doc.Sync, doc.Reason = model.HostReady, model.SyncUnknown, agentlessReason(r, instance)
 		return false
 	}
 	if why := agents.Problem(r, hostID); why != "" {
@@ -120,6 +124,15 @@ func SetOwnState(r state.Reader, doc *model.Host, hostID string) (idle bool) {
 	}
 	doc.Reason = strings.Join(reasons, "; ")
 	return true
+}
+
+// agentlessReason describes the state of a provisioned host without an agent.
+func agentlessReason(r state.Reader, i *model.InstanceRow) string {
+	reasons := []string{model.NoAgent}
+	if i.State != model.InstanceRunning {
+		reasons = append(reasons, "its machine is "+string(i.State))
+	}
+	return strings.Join(append(reasons, roleReasons(r, i.HostID)...), "; ")
 }
 
 // roleReasons says why a host does not have exactly the roles that it matches.

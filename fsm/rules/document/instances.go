@@ -106,6 +106,9 @@ func Instance(r state.Reader, orgID, hostID string) (model.Instance, error) {
 	if name, ok := i.Property("hostname"); ok {
 		doc.Hostname = name
 	}
+	if i.Agentless {
+		doc.SynapseState = model.SynapseNone
+	}
 	if a, ok := state.Find[model.Agent](r, model.AgentOfHost(hostID)); ok {
 		if p, ok := state.Get[model.Presence](r, a.ID); ok {
 			if doc.AgentVersion = p.Version; p.Up {
@@ -139,8 +142,12 @@ func machineWaits(r state.Reader, i *model.InstanceRow) string {
 		return "its agent is to enrol again, with the token of muster machine reenrol or muster machine separate"
 	case !ok || !w.Blocks():
 		return ""
+	case w.Question != "" && w.Error == "":
+		return model.WaitsAtQuestion + w.Question
 	case w.Progress != "" && w.Error == "":
 		return w.Progress
+	case w.Step == model.StepEnrol && i.Agentless:
+		return "the machine is there: its first boot is to report done"
 	case w.Step == model.StepEnrol:
 		return "the machine is there: its agent is to enrol with the machine's own token"
 	case w.Error != "":

@@ -203,6 +203,8 @@ func (rec *record) readStatus(r state.Reader) {
 		}
 	case host.State == model.HostError && !rec.idle:
 		s.Status = model.StatusFailed
+	case rec.instance.Agentless:
+		s.Status = model.StatusNoAgent
 	case len(rec.drift) > 0:
 		s.Status = model.StatusDrifted
 		s.Reason, since = driftReason(rec.drift)

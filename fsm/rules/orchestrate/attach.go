@@ -20,7 +20,12 @@ func SetPlatform(tx *state.Tx, orgID, hostID string, doc model.PlatformContext) 
 
 // SetDistribution sets or replaces the distribution of a host. The errors are those of SetPlatform.
 func SetDistribution(tx *state.Tx, orgID, hostID string, doc model.DistributionContext) (*model.DistributionContextRow, error) {
-	return attach[model.DistributionContextRow, model.DistributionRow](tx, orgID, hostID, doc.Distribution, doc.Settings)
+	c, err := attach[model.DistributionContextRow, model.DistributionRow](tx, orgID, hostID, doc.Distribution, doc.Settings)
+	if err != nil {
+		return nil, err
+	}
+	h, _ := state.Get[model.HostRow](tx, hostID) // attach has read it
+	return c, checkNoApplications(tx, h)
 }
 
 func attach[C, T any, CP attachment[C], TP namedRow[T]](tx *state.Tx, orgID, hostID, name string, settings []model.Setting) (*C, error) {

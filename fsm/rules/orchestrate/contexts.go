@@ -11,7 +11,7 @@ import (
 )
 
 // InstallApplication adds an application to a host. If the host has an instance, it queues the installation (contract section 4.2). Errors:
-// NotFound (the host), Invalid, Conflict (it is installed already).
+// NotFound (the host), Invalid, Conflict (it is installed already, the host is agentless).
 func InstallApplication(tx *state.Tx, orgID, hostID string, doc model.ApplicationContext) (ctx *model.ContextRow, err error) {
 	h, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
 	if err != nil {
@@ -35,6 +35,9 @@ func install(tx *state.Tx, orgID, hostID string, doc model.ApplicationContext) (
 	app, err := lookup.ByName[model.ApplicationRow](tx, orgID, doc.Application)
 	if err != nil {
 		return nil, model.Errorf(model.Invalid, "application %q does not exist: create it first", doc.Application)
+	}
+	if IsAgentless(tx, host) {
+		return nil, model.Errorf(model.Conflict, "application %q cannot be installed on host %q: %s", app.Name, host.Name, model.NoAgent)
 	}
 	if err := CatchUp(tx, hostID); err != nil { // earlier writes do not concern the new application
 		return nil, err

@@ -28,6 +28,7 @@ type DriverResult struct {
 	Handle    string            // the driver's id of the machine; "": unchanged
 	Next      model.MachineStep // "": the work is done
 	Seeded    bool              // the driver has to clean up after the enrolment
+	Booted    bool              // an agentless machine needs no report done
 	Image     string            // id of the image that was made
 	Addresses []string          // see model.InstanceRow; nil: unchanged
 
@@ -132,6 +133,8 @@ func RecordDriverResult(tx *state.Tx, instanceID, mark string, a DriverResult) e
 	switch {
 	case w.Provisions() && !i.Provisioning && a.Next != model.StepCall: // the agent enrolled before the driver returned
 		return finishProvisioning(tx, w, i)
+	case w.Provisions() && i.Agentless && a.Next == model.StepEnrol && (a.Booted || w.Installer == "done"):
+		return finishWithoutAgent(tx, w, i)
 	case a.Next != "":
 		return continueWork(tx, w, i, a.Next)
 	case w.Do == model.ActionImage:
@@ -145,6 +148,8 @@ func RecordDriverResult(tx *state.Tx, instanceID, mark string, a DriverResult) e
 func continueWork(tx *state.Tx, w *model.MachineWork, i *model.InstanceRow, next model.MachineStep) error {
 	var err error
 	switch {
+	case i.Agentless && next == model.StepEnrol && next != w.Step:
+		err = beginStage(tx, w, stageFirstBoot)
 	case w.Provisions() && next != model.StepCall && next != w.Step:
 		err = beginStage(tx, w, string(next))
 	case w.Stage == string(model.StepCheck):
@@ -202,7 +207,7 @@ func recordFailure(tx *state.Tx, w *model.MachineWork, i *model.InstanceRow, a D
 	w.Error, w.Failed, w.Inputs, w.Next = plainLines(a.Error), a.Final, a.Inputs, tx.Now().Add(a.RetryAfter)
 	var err error
 	if a.Final {
-		w.Next, w.Console = time.Time{}, consoleTail(a.Console)
+		w.Next, w.Console = time.Time{}, cmp.Or(consoleTail(a.Console), w.Console)
 		err = errors.Join(endStage(tx, w, model.StepFailed, w.Error),
 			notify.Host(tx, model.NotificationLogOf, model.NoticeError, w.HostID, "machine: "+string(w.Do)+" failed: "+model.PlainText(w.Error)))
 	} else {

@@ -1,6 +1,9 @@
 package orchestrate
 
 import (
+	"errors"
+	"time"
+
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/notify"
 	"github.com/muster-hq/muster/fsm/state"
@@ -9,23 +12,74 @@ import (
 // RecordInstallerReport records that the installer on a machine has "started", is "done" or has "failed". A failure fails
 // the job, which keeps the end of log; the caller has masked its secrets. Error: Conflict (the machine is not being created).
 func RecordInstallerReport(tx *state.Tx, instanceID, report, log string) error {
-	w, ok := state.Edit[model.MachineWork](tx, instanceID)
-	if !ok || w.Do != model.ActionCreate {
-		return model.Errorf(model.Conflict, "the machine is not being installed")
-	}
-	i, ok := state.Edit[model.InstanceRow](tx, w.HostID)
-	if !ok || w.Installer == report {
-		return nil
-	}
-	w.Installer = report
-	if err := notify.MachineNote(tx, i, stageInstall, "the installer reports: "+report); err != nil {
+	w, i, err := installation(tx, instanceID)
+	if err != nil || w.Installer == report {
 		return err
 	}
-	if report == "failed" {
-		return recordFailure(tx, w, i, DriverResult{Error: "the installer has failed", Final: true, Console: log})
+	w.Installer = report
+	stage, who := stageInstall, "the installer"
+	if i.Agentless && w.Step != model.StepCall {
+		stage, who = stageFirstBoot, "the first boot"
 	}
-	if report == "done" && w.Failed { // after the time limit: the installed system has yet to be started
+	if err := notify.MachineNote(tx, i, stage, who+" reports: "+report); err != nil {
+		return err
+	}
+	asked := endQuestion(w)
+	if report == "failed" {
+		return recordFailure(tx, w, i, DriverResult{Error: who + " has failed", Final: true, Console: log})
+	}
+	if w.Failed && (asked || report == "done") { // after a time limit: the installed system has yet to be started
+		return restartWork(tx, w)
+	}
+	if report == "done" && i.Agentless && w.Step == model.StepEnrol {
+		return finishWithoutAgent(tx, w, i)
+	}
+	return state.Put(tx, w)
+}
+
+// RecordInstallerStep records the step at which an installer works, which ends its question. Work that has failed because of that
+// question continues. Error: Conflict (the machine is not being created).
+func RecordInstallerStep(tx *state.Tx, instanceID, step string) error {
+	w, i, err := installation(tx, instanceID)
+	if err != nil {
+		return err
+	}
+	if err := notify.MachineNote(tx, i, stageInstall, "the installer is at step "+model.PlainText(step)); err != nil || !endQuestion(w) {
+		return err
+	}
+	if w.Failed {
 		return restartWork(tx, w)
 	}
 	return state.Put(tx, w)
+}
+
+// RecordInstallerQuestion records that an installer waits for an answer, with the end of its log. The caller has masked the secrets of
+// both. Error: Conflict (the machine is not being created).
+func RecordInstallerQuestion(tx *state.Tx, instanceID, question, log string) error {
+	w, i, err := installation(tx, instanceID)
+	if question = model.PlainText(question); err != nil || w.Failed && w.Question == "" || w.Question == question {
+		return err
+	}
+	w.Question, w.Asked, w.Console = question, tx.Now(), consoleTail(log)
+	warning := model.MachineEntry{Instance: i.ID, Step: stageInstall, Result: model.StepWarning, Text: model.WaitsAtQuestion + question}
+	return errors.Join(notify.MachineEntry(tx, i.HostID, warning), state.Put(tx, w))
+}
+
+// endQuestion reports whether the installer had a question. The caller stores w.
+func endQuestion(w *model.MachineWork) bool {
+	if w.Question == "" {
+		return false
+	}
+	w.Question, w.Asked, w.Console = "", time.Time{}, ""
+	return true
+}
+
+// installation returns copies of the work that creates a machine, and of its instance. Error: Conflict.
+func installation(tx *state.Tx, instanceID string) (*model.MachineWork, *model.InstanceRow, error) {
+	if w, ok := state.Edit[model.MachineWork](tx, instanceID); ok && w.Do == model.ActionCreate {
+		if i, ok := state.Edit[model.InstanceRow](tx, w.HostID); ok {
+			return w, i, nil
+		}
+	}
+	return nil, nil, model.Errorf(model.Conflict, "the machine is not being installed")
 }

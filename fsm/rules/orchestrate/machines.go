@@ -112,15 +112,24 @@ func beginProvisioning(tx *state.Tx, h *model.HostRow, driver func(string) (Driv
 	if _, ok := driver(class); !ok {
 		return errNoDriver(p)
 	}
+	agentless, err := checkAgentSetting(tx, h)
+	if err == nil && agentless && w.Do == model.ActionCreate {
+		err = checkCanReport(tx, h)
+	}
+	if err != nil {
+		return err
+	}
 	i := &model.InstanceRow{
 		ID: model.NewID(), OrgID: h.OrgID, HostID: h.ID, Version: 1, State: model.InstanceStarting, Properties: props, Created: tx.Now(),
-		Provisioning: true, PlatformID: p.ID,
+		Provisioning: true, Agentless: agentless, PlatformID: p.ID,
 	}
 	if err := withProperties(tx, h, nil, props, func() error { return state.Put(tx, i) }); err != nil {
 		return err
 	}
-	if _, err := ensureMachineToken(tx, i); err != nil {
-		return err
+	if !agentless { // a token without its row enrols nothing
+		if _, err := ensureMachineToken(tx, i); err != nil {
+			return err
+		}
 	}
 	if err := beginWork(tx, h, i, class, w); err != nil || w.Do != model.ActionCreate {
 		return err
@@ -167,6 +176,7 @@ func provisionAgain(tx *state.Tx, h *model.HostRow, i *model.InstanceRow) error 
 func retryWork(tx *state.Tx, w *model.MachineWork) error {
 	if w.Failed {
 		w.Retries++
+		endQuestion(w)
 		w.Begun, w.Actor, w.Boots = tx.Now(), tx.Actor(), nil
 		if w.Installer != "done" {
 			w.Installer = ""
@@ -259,6 +269,8 @@ func MachineTokenOf(tx *state.Tx, orgID, hostID string) (*model.EnrolToken, *mod
 	switch {
 	case !ok:
 		return nil, nil, document.NoInstance(model.NotFound, h)
+	case i.Agentless:
+		return nil, nil, ErrAgentless(h)
 	case !i.Provisioning:
 		return nil, nil, model.Errorf(model.Conflict, "the machine of host %q has an agent already: its token is used up", h.Name)
 	}
@@ -326,6 +338,8 @@ func checkHasAgent(r state.Reader, h *model.HostRow) error {
 	switch {
 	case !ok:
 		return document.NoInstance(model.Conflict, h)
+	case i.Agentless:
+		return ErrAgentless(h)
 	case i.Provisioning:
 		return model.Errorf(model.Conflict, "the machine of host %q has no agent yet: wait until the host is provisioned", h.Name)
 	}

@@ -51,7 +51,7 @@ func RecordMachineStatus(tx *state.Tx, seen *model.InstanceRow, s MachineStatus)
 }
 
 // AdoptMachine makes an orphan the machine of a host. orphan has its ID, PlatformID, Handle and State. The host is
-// PROVISIONING until the machine's agent enrols again. Errors: NotFound, Conflict (host or machine are taken).
+// PROVISIONING until the machine's agent enrols again, unless it is agentless. Errors: NotFound, Conflict (host or machine are taken).
 func AdoptMachine(tx *state.Tx, orgID, hostID string, orphan model.InstanceRow) error {
 	h, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
 	if err != nil {
@@ -70,12 +70,17 @@ func AdoptMachine(tx *state.Tx, orgID, hostID string, orphan model.InstanceRow) 
 		return model.Errorf(model.Conflict, "the machine is not an orphan of this organization")
 	}
 	i := &orphan
-	i.OrgID, i.HostID, i.Version, i.Created, i.Provisioning = orgID, hostID, 1, tx.Now(), true
+	if i.Agentless, err = checkAgentSetting(tx, h); err != nil {
+		return err
+	}
+	i.OrgID, i.HostID, i.Version, i.Created, i.Provisioning = orgID, hostID, 1, tx.Now(), !i.Agentless
 	if err := state.Put(tx, i); err != nil {
 		return err
 	}
-	if _, err := ensureMachineToken(tx, i); err != nil {
-		return err
+	if i.Provisioning {
+		if _, err := ensureMachineToken(tx, i); err != nil {
+			return err
+		}
 	}
 	return notify.MachineNote(tx, i, "adopt", "the machine was adopted"+AskedBy(tx))
 }

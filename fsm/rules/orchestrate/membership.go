@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+	"strings"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/fleet"
@@ -63,10 +64,13 @@ func (p *membershipPlanner) next(h *model.HostRow, cause roleCause) (old, next m
 			roles = append(roles, role.RoleRow)
 		}
 	}
+	if next.Problem = roleWithoutAgent(p.r, h, roles); next.Problem != "" {
+		roles = slices.DeleteFunc(roles, func(role *model.RoleRow) bool { return len(role.AppIDs) > 0 && isNew(role) })
+	}
 	if slices.ContainsFunc(roles, isNew) {
 		kept := slices.DeleteFunc(lookup.Roles(p.r, old.Kept), cause.removes)
-		if next.Problem = p.conflict(append(kept, roles...)); next.Problem != "" {
-			roles = slices.DeleteFunc(roles, isNew)
+		if conflict := p.conflict(append(kept, roles...)); conflict != "" {
+			next.Problem, roles = conflict, slices.DeleteFunc(roles, isNew)
 		}
 	}
 	for _, role := range roles {
@@ -131,6 +135,9 @@ func roleConflict(r state.Reader, a, b *model.RoleRow) string {
 }
 
 func errRoleConflict(r state.Reader, h *model.HostRow, conflict string) error {
+	if strings.HasSuffix(conflict, model.NoAgent) {
+		return model.Errorf(model.Conflict, "host %s: %s: leave it out of the role's selector, for example by a label", canonicalName(r, h), conflict)
+	}
 	return model.Errorf(model.Conflict, "%s, and the host %s would have both: give the same value, set it in only one, or change a selector", conflict, canonicalName(r, h))
 }
 

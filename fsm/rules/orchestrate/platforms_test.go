@@ -44,7 +44,7 @@ func TestInvalidPlatformsAndDistributions(t *testing.T) {
 		_, err := orchestrate.CloneDistribution(tx, w.Org, distID, "os")
 		return err
 	})
-	w.Refused(model.Invalid, "choose one of centos, cloud-init, debian, fedora, opensuse, ubuntu", func(tx *state.Tx) error {
+	w.Refused(model.Invalid, "choose one of centos, cloud-init, debian, fedora, opensuse, ubuntu, windows", func(tx *state.Tx) error {
 		_, err := orchestrate.CreateDistribution(tx, w.Org, model.Distribution{Name: "x"}, "beos")
 		return err
 	})

@@ -160,6 +160,10 @@ func CreateImage(tx *state.Tx, orgID, hostID string, image model.Image, driver f
 	if err != nil {
 		return err
 	}
+	if i.Agentless {
+		return model.Errorf(model.Conflict, "Muster cannot make an image of host %q, since %s: only the agent's package deletes the identity of a copy. "+
+			"Prepare the machine yourself, for Windows with sysprep, and copy its disk on the platform", h.Name, model.NoAgent)
+	}
 	if !info.Images {
 		return model.Errorf(model.Conflict, "platform %q (%s) makes no images", p.Name, info.Name)
 	}

@@ -81,7 +81,7 @@ func replaceAgent(tx *state.Tx, orgID, hostID string, token *model.EnrolToken, w
 	for _, k := range state.Keys[model.ComplianceRow](tx, model.ComplianceOf(hostID)) {
 		state.Delete[model.ComplianceRow](tx, k)
 	}
-	i.Provisioning = true
+	i.Provisioning, i.Agentless = true, false
 	i.Version++
 	if err := state.Put(tx, i); err != nil {
 		return err

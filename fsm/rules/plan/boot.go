@@ -133,8 +133,9 @@ func (m *machineData) with(settings variables, token string) variables {
 	}
 	id, mode := m.host.ID, "create"
 	i, exists := state.Get[model.InstanceRow](m.r, m.host.ID)
+	enabled := textOf(m.distribution.vars[model.ProvisionAgent]) != model.AgentNone
 	if exists {
-		id = i.ID
+		id, enabled = i.ID, !i.Agentless
 	}
 	if exists && !i.Provisioning || textOf(m.distribution.vars[model.FlavorImage]) != "" {
 		mode = "define"
@@ -153,7 +154,8 @@ func (m *machineData) with(settings variables, token string) variables {
 		"_report_url":   m.boot.URL("report"),
 		"_applications": map[string]any{"packages": packages, "services": services},
 		"_agent": map[string]any{
-			"token": cmp.Or(token, lookup.MaskText), "token_url": m.boot.URL("token"), "install_url": script, "bus": append([]string{}, m.boot.Bus...),
+			"enabled": enabled,
+			"token":   cmp.Or(token, lookup.MaskText), "token_url": m.boot.URL("token"), "install_url": script, "bus": append([]string{}, m.boot.Bus...),
 		},
 		// ComodIT's agent logged in with the keys of the organization, which no machine may have.
 		"_org":        map[string]any{"name": lookup.OrganizationName(m.r, m.host.OrgID), "access_key": "unused", "secret_key": "unused"},

@@ -56,6 +56,9 @@ func (w World) Do(tx *state.Tx, h *model.HostRow, a model.HostAction) (any, erro
 	if err != nil {
 		return nil, err
 	}
+	if def.needsAgent() && orchestrate.IsAgentless(tx, h) {
+		return nil, orchestrate.ErrAgentless(h)
+	}
 	t := &target{HostAction: a, tx: tx, world: w, host: h, alone: true}
 	err = def.run(t)
 	return t.result, err
@@ -80,6 +83,9 @@ func (w World) carryOut(tx *state.Tx, ro *model.RolloutRow, hostID string) (*mod
 		}
 	}
 	def := actionsByName()[t.Action]
+	if (def.needsAgent() || t.Action == "install") && orchestrate.IsAgentless(tx, h) {
+		return nil, skip(model.NoAgent)
+	}
 	if def.machine && !hasMachine(tx, hostID) {
 		return nil, errNoMachine
 	}
@@ -149,6 +155,9 @@ func hasMachine(r state.Reader, hostID string) bool {
 	i, ok := state.Get[model.InstanceRow](r, hostID)
 	return ok && !i.Provisioning
 }
+
+// needsAgent reports whether an action is impossible on an agentless machine.
+func (a Action) needsAgent() bool { return a.machine && !a.driver }
 
 func (t *target) has(application string) bool {
 	_, _, err := lookup.ContextByName(t.tx, t.host.OrgID, t.host.ID, application)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -239,7 +240,7 @@ func (s status) countByWaves(rows []*model.RolloutHostRow) map[string]int {
 // waitsFor returns why a host cannot work on the rollout now, or "".
 func (s status) waitsFor(r state.Reader, row *model.RolloutHostRow) string {
 	h, ok := state.Get[model.HostRow](r, row.HostID)
-	if !ok || s.action.noAgent && !row.Follows || !hasMachine(r, h.ID) {
+	if !ok || s.action.noAgent && !row.Follows || !hasMachine(r, h.ID) || orchestrate.IsAgentless(r, h) {
 		return ""
 	}
 	switch {

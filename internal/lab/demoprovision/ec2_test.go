@@ -104,6 +104,21 @@ func (m *metadata) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	}
 }
 
+// writeBox writes the disk box.img, whose cloud-init reads the metadata that is returned. source is as Image.Repository.
+func (r ec2Rig) writeBox(source string) *metadata {
+	m := &metadata{}
+	listener, err := r.Listen()
+	r.must(err)
+	r.t.Cleanup(func() { _ = listener.Close() })
+	go func() { _ = http.Serve(listener, m) }()
+	r.must(hypervisor.Image{Repository: source, Packages: checkers(), Files: map[string]string{
+		"/etc/cloud/ds-identify.cfg": "policy: enabled",
+		"/etc/cloud/cloud.cfg.d/99.cfg": "datasource_list: [Ec2]\nnetwork: {config: disabled}\nssh_genkeytypes: []\n" +
+			"datasource: {Ec2: {strict_id: false, metadata_urls: ['http://" + listener.Addr().String() + "']}}",
+	}}.Write(r.t.Context(), r.Pool+"/box.img"))
+	return m
+}
+
 // boot starts the container "box" on the disk box.img as the only instance.
 func (r ec2Rig) boot(m *metadata) {
 	id := r.only()
@@ -116,16 +131,8 @@ func (r ec2Rig) boot(m *metadata) {
 
 func TestEC2GuestBecomesReadyAfterALostResponseAndSoDoesItsCopy(t *testing.T) {
 	t.Parallel()
-	r, m := newEC2Rig(t, 1), &metadata{}
-	listener, err := r.Listen()
-	r.must(err)
-	defer listener.Close()
-	go func() { _ = http.Serve(listener, m) }()
-	r.must(hypervisor.Image{Repository: repository, Packages: checkers(), Files: map[string]string{
-		"/etc/cloud/ds-identify.cfg": "policy: enabled",
-		"/etc/cloud/cloud.cfg.d/99.cfg": "datasource_list: [Ec2]\nnetwork: {config: disabled}\nssh_genkeytypes: []\n" +
-			"datasource: {Ec2: {strict_id: false, metadata_urls: ['http://" + listener.Addr().String() + "']}}",
-	}}.Write(t.Context(), r.Pool+"/box.img"))
+	r := newEC2Rig(t, 1)
+	m := r.writeBox(repository)
 	r.addHost()
 	r.sh(`muster setting set ec2.endpoint http://192.0.2.1 --host web1; muster machine provision web1 2>&1 || :`, "only the platform")
 	r.sh(`muster setting delete ec2.endpoint --host web1; muster setting set ec2.zone eu-west-1x --host web1; muster machine provision web1 2>&1 || :`, "has no zone")

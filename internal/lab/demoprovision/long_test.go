@@ -3,13 +3,15 @@
 package main
 
 import (
+	"encoding/json"
 	"net/http"
 	"os"
-	"os/exec"
+	"path"
 	"strings"
 	"testing"
+	"time"
 
-	"github.com/muster-hq/muster/internal/lab/guest"
+	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/lab/hypervisor"
 	"github.com/muster-hq/muster/internal/lab/pages"
 	"github.com/muster-hq/muster/internal/lab/site"
@@ -47,32 +49,104 @@ func TestDocumentedCommandsLeadToAReadyHost(t *testing.T) {
 	t.Log(r.sh("unset ${!MUSTER_*}\n"+commands+"\nmuster host show web1 -o wide; muster machine fetch web1 /root/.ssh/authorized_keys", "reports: started", "READY", "AAAA me"))
 }
 
-// The mirror has only the installer's kernel and initial RAM disk.
+// newDebianRig returns a rig in which the host web1 has the flavor debian and a mirror without the files that match missing.
+// It also returns the mirror's address.
+func newDebianRig(t *testing.T, missing string) (*rig, string) {
+	t.Helper()
+	r := newRig(t, 1)
+	dir, err := hypervisor.DebianMirror(t.Context())
+	r.must(err)
+	mirror, err := r.Listen()
+	r.must(err)
+	t.Cleanup(func() { _ = mirror.Close() })
+	go func() {
+		_ = http.Serve(mirror, http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+			if lacks, _ := path.Match(missing, req.URL.Path); lacks {
+				http.NotFound(w, req)
+				return
+			}
+			http.StripPrefix("/debian", http.FileServer(http.Dir(dir))).ServeHTTP(w, req)
+		}))
+	}()
+	suite := "http://" + mirror.Addr().String() + "/debian/dists/bookworm"
+	debian, _ := model.FlavorNamed("debian")
+	var params string
+	for _, p := range debian.Parameters {
+		if p.Key == model.FlavorArgs {
+			r.must(json.Unmarshal(p.Value, &params))
+		}
+	}
+	r.sh(`muster platform create lab --driver libvirt --setting libvirt.type=qemu
+		muster distribution create debian --flavor debian --setting mirror=` + suite + `
+		muster setting set kernelParams 'debian-installer/allow_unauthenticated=true mitigations=off ` + params + `' --distribution debian
+		muster host create web1 --platform lab --distribution debian`)
+	return r, suite
+}
+
+const showInstallation = "muster host timeline web1; muster machine show web1; muster machine console web1 | tail -n 40"
+
+// follow waits until the installation shows all strings, and logs each new entry of the timeline. It stops waiting at a failure.
+func (r *rig) follow(want ...string) {
+	r.t.Helper()
+	logged := map[string]bool{}
+	for range time.Tick(10 * time.Second) { // the setting provision.timeout ends it
+		for line := range strings.Lines(r.sh("muster host timeline web1 | tr -s ' '")) {
+			if !logged[line] {
+				logged[line] = true
+				r.t.Log(time.Now().Format(time.TimeOnly), strings.TrimSpace(line))
+			}
+		}
+		if _, err := r.try(showInstallation+"; muster host show web1 -o wide", want...); err == nil {
+			return
+		}
+		if strings.Contains(r.sh("muster machine show web1 -o json"), `"ERROR"`) {
+			r.sh(showInstallation, want...)
+			return
+		}
+	}
+}
+
+func TestDebianInstallerReportsItsStepsAndLeadsToAReadyHost(t *testing.T) {
+	t.Parallel()
+	if !optedIn(t) {
+		return
+	}
+	r, _ := newDebianRig(t, "")
+	r.must(site.Pack(t.Context(), repository, "1.0.0", r.dir+"/dist", r.bin+"/muster-agent"))
+	r.sh(`echo '{"name": "hello", "packages": [{"name": "hello"}]}' | muster application create -f -
+		muster host install web1 hello
+		muster machine provision web1`)
+	r.follow("at step download-installer", "at step bootstrap-base")
+	if console := r.sh("muster machine console web1"); strings.Contains(console, "1*installer") {
+		t.Errorf("the console has the status line of GNU screen:\n%s", console)
+	}
+	r.follow("at step pkgsel", "reports: done", "READY")
+	t.Log(r.sh("muster host timeline web1; muster host list; muster machine fetch web1 /var/lib/dpkg/info/hello.list", "in-sync", "/usr/bin/hello"))
+}
+
+// The mirror lists a component of the installer, but does not have it.
+func TestDebianInstallerShowsItsQuestion(t *testing.T) {
+	t.Parallel()
+	if !optedIn(t) {
+		return
+	}
+	r, _ := newDebianRig(t, "/debian/pool/apt-setup-udeb*")
+	r.sh("muster machine provision web1")
+	r.follow("Downloading a file failed", "Prompt: '?'")
+	asked := time.Now()
+	r.until("muster machine show web1", "the installer waits at a question: Downloading a file failed: (retriever/net/error)")
+	t.Logf("the question was shown after %s", time.Since(asked))
+	r.sh("muster machine console web1", "saved when the installer asked", "apt-setup-udeb")
+	r.follow("STATE     ERROR", "has waited for 5 minutes at a question: Downloading a file failed")
+	t.Log(r.sh(showInstallation))
+}
+
 func TestDebianInstallerReadsThePreseedAndReportsABrokenMirror(t *testing.T) {
 	t.Parallel()
 	if !optedIn(t) {
 		return
 	}
-	r := newRig(t, 1)
-	r.must(guest.Download(r.dir, `apt-get -q download "$1"`, "debian-installer-12-netboot-amd64"))
-	fetch := exec.CommandContext(t.Context(), "sh", "-ec", `dpkg-deb -x *.deb package
-		images=mirror/debian/dists/bookworm/main/installer-amd64/current/images
-		mkdir -p $images; mv package/usr/lib/debian-installer/images/12/amd64/text $images/netboot`)
-	fetch.Dir = r.dir
-	if out, err := fetch.CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, out)
-	}
-	mirror, err := r.Listen()
-	r.must(err)
-	defer mirror.Close()
-	go func() { _ = http.Serve(mirror, http.FileServer(http.Dir(r.dir+"/mirror"))) }()
-	suite := "http://" + mirror.Addr().String() + "/debian/dists/bookworm"
-	r.sh(`muster platform create lab --driver libvirt --setting libvirt.type=qemu
-		muster distribution create debian --flavor debian --setting mirror=` + suite + `
-		muster host create web1 --platform lab --distribution debian
-		muster machine provision web1`)
-	const show = "muster host timeline web1; muster machine console web1 | tail -n 30"
-	r.until(show, "downloaded preseed.cfg", "reports: started")
-	r.until(show, "reports: failed", suite+"/Release")
-	t.Log(r.sh(show))
+	r, suite := newDebianRig(t, "/debian/dists/*/*Release")
+	r.sh("muster machine provision web1")
+	r.follow("STATE     ERROR", "downloaded preseed.cfg", "reports: started", "reports: failed", suite+"/Release")
 }

@@ -16,6 +16,9 @@ import (
 //go:embed image.sh
 var imageScript string
 
+//go:embed mirror.sh
+var mirrorScript string
+
 // Image describes a Debian system with systemd and DHCP, and without package sources, that both LXC and QEMU start.
 type Image struct {
 	// Repository is the root of the source tree. If it is set, the image has bin/muster-agent with the packaged units.
@@ -72,8 +75,29 @@ func WriteInstaller(ctx context.Context, dir string) error {
 	return err
 }
 
-// baseImage returns the cached image with the packages. One process builds it, while others wait.
+// DebianMirror returns the directory of a Debian mirror with the suite bookworm, from which Debian's installer installs a system on
+// /dev/vda. It has the package hello. mirror.sh says which parts of the installer are stand-ins. Do not change the directory.
+func DebianMirror(ctx context.Context) (string, error) {
+	return cached("mirror", mirrorScript, func(root, path, work string) error {
+		_, err := run(ctx, "unshare", "--pid", "--fork", "--mount", "sh", "-c", mirrorScript, "sh", root, path, work)
+		return err
+	})
+}
+
+// baseImage returns the cached image with the packages.
 func baseImage(ctx context.Context, packages []string) (string, error) {
+	return cached("image", fmt.Sprint(imageScript, packages), func(root, path, work string) error {
+		const kernel = `apt-get -q download "$(apt-cache depends "$1" | awk '/Depends:/ { print $2; exit }')"`
+		if err := guest.Download(work, kernel, "linux-image-cloud-amd64"); err != nil {
+			return err
+		}
+		_, err := run(ctx, append([]string{"unshare", "-m", "sh", "-c", imageScript, "sh", root, path, work}, packages...)...)
+		return err
+	})
+}
+
+// cached returns a path that build creates from the guests' root, once for each input. One process builds it, while others wait.
+func cached(kind, input string, build func(root, path, work string) error) (string, error) {
 	root, err := guest.BaseRoot()
 	if err != nil {
 		return "", err
@@ -82,39 +106,30 @@ func baseImage(ctx context.Context, packages []string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	path := fmt.Sprintf("%s/image-%.6x", dir, sha256.Sum256(fmt.Append(nil, root, imageScript, packages)))
+	path := fmt.Sprintf("%s/%s-%.6x", dir, kind, sha256.Sum256([]byte(root+input)))
 	lock, err := os.Create(path + ".lock")
 	if err != nil {
 		return "", err
 	}
 	defer lock.Close()
 	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
-		return "", fmt.Errorf("wait for another build of the image: %w", err)
+		return "", fmt.Errorf("wait for another build of the %s: %w", kind, err)
 	}
 	if _, err := os.Stat(path); err == nil {
 		return path, nil
 	}
-	older, _ := filepath.Glob(dir + "/image-*")
+	older, _ := filepath.Glob(dir + "/" + kind + "-*")
 	for _, file := range older {
 		if info, err := os.Stat(file); err == nil && time.Since(info.ModTime()) > 48*time.Hour {
-			_ = os.Remove(file)
+			_ = os.RemoveAll(file)
 		}
 	}
-	return path, createImage(ctx, root, path, packages)
-}
-
-func createImage(ctx context.Context, root, path string, packages []string) error {
-	work, err := os.MkdirTemp("", "image")
+	work, err := os.MkdirTemp("", kind)
 	if err != nil {
-		return err
+		return "", err
 	}
 	defer os.RemoveAll(work)
-	const kernel = `apt-get -q download "$(apt-cache depends "$1" | awk '/Depends:/ { print $2; exit }')"`
-	if err := guest.Download(work, kernel, "linux-image-cloud-amd64"); err != nil {
-		return err
-	}
-	_, err = run(ctx, append([]string{"unshare", "-m", "sh", "-c", imageScript, "sh", root, path, work}, packages...)...)
-	return err
+	return path, build(root, path, work)
 }
 
 func cacheDir() (string, error) {

@@ -69,6 +69,31 @@ func TestMachineIsProvisionedFromAnEmptyOrganization(t *testing.T) {
 	}
 }
 
+func TestWindowsHostIsProvisionedWithoutAgent(t *testing.T) {
+	t.Parallel()
+	s := lab.Organization(t, "Office")
+	s.Do("POST", "{O}/platforms/?default=true", `{"name": "hv1", "driver": {"className": "com.guardis.cortex.server.driver.LibvirtDriver"}}`)
+	p := s.Open("{O}/distributions")
+	p.Click("Add distribution")
+	p.Fill("Name", "server")
+	p.Fill("Flavor", "windows")
+	p.Fill("Image", "server.qcow2")
+	submitDialog(p)
+	p.See("provision.agent")
+	p.Click("Hosts")
+	p.Click("Add host")
+	p.Fill("Name", "win-01")
+	p.Click("Create host")
+	p.Click("Provision")
+	p.See("No agent", "it gets no applications", "Serial console")
+	for _, text := range []string{"In sync", "Offline", "Install application", "Create image"} {
+		wantAbsent(t, "the page", p.Text(), text)
+	}
+	p.Axe()
+	p.Click("Drift")
+	p.See("Drift is unknown")
+}
+
 func TestPlatformOfEC2IsAddedWithItsDefaults(t *testing.T) {
 	t.Parallel()
 	p := lab.Organization(t, "Cloud").Open("{O}/platforms")

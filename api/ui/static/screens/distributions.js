@@ -7,6 +7,8 @@ import { DefinitionList } from "../parts/definition.js";
 import { ErrorMessage } from "../parts/error.js";
 import { namedFields } from "../parts/named.js";
 
+const needsImage = (flavor) => flavor === "cloud-init" || flavor === "windows";
+
 /** @param {import("../../types.js").Flavor[]} flavors */
 function schemaOf(flavors, { flavor }) {
   const names = flavors.map(({ name }) => name);
@@ -16,12 +18,12 @@ function schemaOf(flavors, { flavor }) {
   return formOf({
     ...namedFields,
     flavor: { pretty: "Flavor", enum: [...names, ""], enumNames: [...names, "None"], description },
-    ...(flavor === "cloud-init" && { image }),
+    ...(needsImage(flavor) && { image }),
   });
 }
 
 function toRequest({ name, description, flavor, image }) {
-  const settings = image && flavor === "cloud-init" ? [{ key: "image", value: image }] : [];
+  const settings = image && needsImage(flavor) ? [{ key: "image", value: image }] : [];
   return { query: { flavor }, body: { name, description, settings } };
 }
 

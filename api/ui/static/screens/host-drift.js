@@ -158,6 +158,9 @@ function NoDrift({ summary }) {
     offline: "Nothing had drifted when the agent was last connected.",
     none: "This host has no machine with an agent yet.",
   };
+  if (summary.status === "no-agent") {
+    return html`<${Card}><${EmptyState} title="Drift is unknown" text="Only an agent can check a machine." /><//>`;
+  }
   return html`<${Card}><${EmptyState} title="No drift" text=${texts[summary.agent]} /><//>`;
 }
 

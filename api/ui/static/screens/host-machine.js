@@ -106,7 +106,7 @@ function Actions(props) {
   return html`
     <div class="tab-actions">
       ${instance.state === "ERROR" && html`<button class="btn" onClick=${() => confirmWrite(provisioning(props))}>Provision again</button>`}
-      ${["RUNNING", "STOPPED"].includes(instance.state) && html`<button class="btn" onClick=${image}>Create image</button>`}
+      ${["RUNNING", "STOPPED"].includes(instance.state) && instance.synapseState !== "None" && html`<button class="btn" onClick=${image}>Create image</button>`}
     </div>
   `;
 }

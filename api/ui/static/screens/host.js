@@ -45,10 +45,11 @@ function Actions({ org, doc, summary, act }) {
   const locked = summary.locked && "The machine is locked. Unlock it first.";
   const item = (label, action, more = {}) => ({ label, run: () => act(action), ...more });
   const power = (label, verb, refused) => doc.platform && { label, run: () => act("power", { verb }), refused };
+  const agentless = summary.status === "no-agent";
   const running = summary.power === "RUNNING";
   const machine = [
     doc.pause ? item("Resume changes", "resume") : item("Pause changes", "pause"),
-    item("Upgrade agent", "upgrade"),
+    !agentless && item("Upgrade agent", "upgrade"),
     !running && power("Start", summary.power === "PAUSED" ? "resume" : "start"),
     running && power("Reboot", "reboot", locked),
     running && power("Shut down", "stop", locked),
@@ -75,8 +76,8 @@ function Actions({ org, doc, summary, act }) {
     },
   ];
   return html`
-    <button class="btn" onClick=${() => act("install")}>Install application</button>
-    ${hasMachine && html`<button class="btn" onClick=${() => act("reapply")}>Apply configuration</button>`}
+    ${!agentless && html`<button class="btn" onClick=${() => act("install")}>Install application</button>`}
+    ${hasMachine && !agentless && html`<button class="btn" onClick=${() => act("reapply")}>Apply configuration</button>`}
     <${Menu} items=${items} />
   `;
 }
@@ -128,6 +129,7 @@ function Notices({ org, doc, summary, enforcement, tab, tabURL, act }) {
       doc.pause &&
       html`<p class="notice">${doc.pause.by} paused changes until <${Time} value=${doc.pause.until} form="clock" />. ${sentence(doc.pause.reason)}</p>`
     }
+    ${summary.status === "no-agent" && html`<p class="notice">This host has no agent, so it gets no applications and reports no drift.</p>`}
     ${unconfirmed && html`<p class="notice drift">The agent has not confirmed the pause yet, and may still correct drift.</p>`}
     ${enforcement?.localPause && html`<p class="notice">${sentence(enforcement.localPause)}</p>`}
     ${provisions && html`<p class="notice">This host has no machine yet. <a href=${tabURL("machine")}>Provision one</a></p>`}
@@ -147,7 +149,8 @@ export default function Host({ org, env, host, tab }) {
   const known = Object.hasOwn(tabCommands, tab);
   useLayoutEffect(() => {
     if (known || !summary) return;
-    navigate(tabURL(summary.drift > 0 || summary.status === "not-applied" ? "drift" : "applications"), { replace: true });
+    const usual = summary.status === "no-agent" ? "machine" : "applications";
+    navigate(tabURL(summary.drift > 0 || summary.status === "not-applied" ? "drift" : usual), { replace: true });
   }, [known, summary]);
 
   const open = (action, preset, onDone) => openScreenDialog("host-action", { org, action, preset, onDone, q: term("id", doc.uuid) });

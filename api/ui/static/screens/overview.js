@@ -17,7 +17,7 @@ import { Time } from "../parts/time.js";
 import { TrendChart } from "../parts/trend-chart.js";
 
 const maxCauses = 8;
-const exceptions = ["drifted", "failed", "updating", "offline", "not-applied", "not-provisioned"];
+const exceptions = ["drifted", "failed", "updating", "offline", "not-applied", "no-agent", "not-provisioned"];
 
 const link = (href, text) => html`<a class="link" href=${href}>${text}</a>`;
 

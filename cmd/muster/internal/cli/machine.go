@@ -35,7 +35,8 @@ func lifeCommands() []command {
 		{use: "provision HOST", short: "Create the machine of a host", route: "host.instance.set", waits: waitsItself, waitHelp: "print the steps until the host is ready", timeout: 2 * time.Hour, send: provisionAndFollow,
 			long: "Create the machine of a host, by the driver of its platform. The host is ready once the machine runs, its agent has\n" +
 				"enrolled and its applications are installed. On a platform of class FreeDriver, create the machine\n" +
-				"yourself, and start the agent there with the token that muster machine token prints.\n\n" +
+				"yourself, and start the agent there with the token that muster machine token prints. If the distribution's setting\n" +
+				"provision.agent is none, the host gets no agent, and is ready when its first boot reports done.\n\n" +
 				"The platform is checked first; if it has problems, all are listed and nothing is created. After a failure, run the\n" +
 				"command again to continue with the same machine, or to replace one that was deleted on the platform.",
 			example: "  muster machine provision web1 --wait -O acme -E Dev\n  muster machine provision web1 --property ip.eth0=192.0.2.7",

@@ -214,7 +214,7 @@ func selectorTopic() *cobra.Command {
 
   web*                     a pattern of the name; * alone is all hosts
   web                      a bare word: part of the name, address or id. Actions then ask, or need --yes
-  state:drifted            failed, drifted, updating, offline, not-applied, in-sync, not-provisioned;
+  state:drifted            failed, drifted, updating, offline, not-applied, in-sync, no-agent, not-provisioned;
                            also ready, error, defined, provisioning
   env:prod app:web         likewise name, id, os, platform, distribution, hostgroup, reason
   address:10.1.0.0/16      an address, a pattern or a network

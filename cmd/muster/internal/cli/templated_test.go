@@ -14,7 +14,7 @@ func TestTypesFromTheCommandLine(t *testing.T) {
 	ks := sh.file("ks", "lang ${lang!} zone ${zone!}\n")
 	picture := filepath.Join(sh.dir, "picture.out")
 	for _, c := range []struct{ line, want string }{
-		{"distribution flavor list -o name", "centos\ncloud-init\ndebian\nfedora\nopensuse\nubuntu\n"},
+		{"distribution flavor list -o name", "centos\ncloud-init\ndebian\nfedora\nopensuse\nubuntu\nwindows\n"},
 		{"distribution flavor show debian -o json", `"key": "kickstartName"`},
 		{"platform create -f " + sh.file("cloud.yaml", "name: cloud\ndriver: {className: x.CloudDriver}\nsettings: [{key: zone, value: eu}]\nfiles: [{name: boot}]\n") + " --test -o name", "cloud\n"},
 		{"platform list -o name", "cloud\n"},

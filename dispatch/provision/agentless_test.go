@@ -1,0 +1,93 @@
+package provision_test
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/muster-hq/muster/drivers"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// addAgentlessHost makes a new host with the flavor windows the fixture's.
+func (w *fixture) addAgentlessHost() {
+	w.addHost("win", "P")
+	w.do(func(tx *state.Tx) error {
+		doc := model.Distribution{Name: "win", Files: []model.File{{Name: "user-data"}}, Settings: []model.Setting{{Key: "image", Value: []byte(`"win.qcow2"`)}}}
+		if _, err := orchestrate.CreateDistribution(tx, w.org, doc, "windows"); err != nil {
+			return err
+		}
+		_, err := orchestrate.SetDistribution(tx, w.org, w.host, model.DistributionContext{Distribution: "win"})
+		return err
+	})
+}
+
+func (w *fixture) report(id, what string) {
+	w.t.Helper()
+	w.do(func(tx *state.Tx) error { return orchestrate.RecordInstallerReport(tx, id, what, "its log") })
+	pass(time.Minute)
+}
+
+func TestAgentlessHostIsReadyAfterDoneAndItsTokenEnrolsNothing(t *testing.T) {
+	t.Parallel()
+	onHypervisor(t, func(w *fixture, h *fakeHypervisor) {
+		w.addAgentlessHost()
+		id := w.provision()
+		pass(time.Second)
+		w.report(id, "started")
+		w.want(model.HostProvisioning, model.InstanceStarting, "its first boot is to report done")
+		if err := w.db.Update(context.Background(), func(tx *state.Tx) error {
+			_, err := orchestrate.Enrol(tx, orchestrate.Enrolment{TokenID: h.tokens[id], AgentID: "a", PublicKey: make([]byte, 32), SealingKey: make([]byte, 32), Name: "a"})
+			return err
+		}); err == nil {
+			w.t.Error("an agent has enrolled")
+		}
+		w.report(id, "done")
+		w.want(model.HostReady, model.InstanceRunning, "")
+		if got := w.timeline(); !strings.HasSuffix(got, "first boot done, first boot note, first boot note, clean up done") {
+			w.t.Errorf("the timeline is %s", got)
+		}
+		w.power(model.ActionOff)
+		w.want(model.HostReady, model.InstanceStopped, "")
+		w.power(model.ActionStart)
+		w.want(model.HostReady, model.InstanceRunning, "")
+	})
+}
+
+func TestAgentlessHostFailsOrTimesOutAndALateDoneMakesItReady(t *testing.T) {
+	t.Parallel()
+	for want, fail := range map[string]func(w *fixture, id string){
+		"the first boot has failed": func(w *fixture, id string) { w.report(id, "failed") },
+		"not reported done within 1h0m0s (setting provision.timeout). It has to run its user data or answer file, and to reach http://192.0.2.9:8000": func(*fixture, string) {
+			pass(61 * time.Minute)
+		},
+	} {
+		onHypervisor(t, func(w *fixture, _ *fakeHypervisor) {
+			w.addAgentlessHost()
+			id := w.provision()
+			pass(time.Second)
+			fail(w, id)
+			w.want(model.HostError, model.InstanceError, want)
+			w.report(id, "done")
+			w.want(model.HostReady, model.InstanceRunning, "")
+		})
+	}
+}
+
+func TestAgentlessHostWaitsForItsDriverAfterDone(t *testing.T) {
+	t.Parallel()
+	onHypervisor(t, func(w *fixture, h *fakeHypervisor) {
+		w.addAgentlessHost()
+		id := w.install(h)
+		w.report(id, "done")
+		w.want(model.HostProvisioning, model.InstanceStarting, "installing")
+		h.set(func() {
+			h.prepare = func(context.Context, drivers.Call, drivers.Spec) (m drivers.Machine, _ error) { return m, nil }
+		})
+		pass(time.Minute)
+		w.want(model.HostReady, model.InstanceRunning, "")
+	})
+}
