@@ -95,7 +95,7 @@ func (c *call) asInstaller(message string, write func(tx *state.Tx, i *model.Ins
 		if !ok {
 			return model.Errorf(model.NotFound, "the host was deleted")
 		}
-		if err := write(tx, i); err != nil {
+		if err := write(tx, i); err != nil || message == "step" { // the timeline shows audit records too, and has each step already
 			return err
 		}
 		rec := c.record(scope{host: host}, "hosts/"+host.Name+"/instance")
