@@ -16,6 +16,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/collection/patch"
 	"github.com/muster-hq/muster/internal/collection/version"
 )
 
@@ -267,6 +268,21 @@ func (c *call) checkListSize(rows, valueBytes int) error {
 	return c.req.Context().Err()
 }
 
+// packagesOf returns the packages of a host that match a pattern, and the parameters updates and security.
+func (c *call) packagesOf(r state.Reader, hostID, pattern string) (found []patch.Update) {
+	security := c.query.Get("security") == "true"
+	if security || c.query.Get("updates") == "true" {
+		return slices.DeleteFunc(inventory.UpdatesAt(r, hostID, r.Now()).Packages, func(p patch.Update) bool {
+			matches, _ := path.Match(pattern, p.Name) // the caller has checked the pattern
+			return !matches || security && !p.Security
+		})
+	}
+	for name, installed := range inventory.PackagesOf(r, hostID).Matching(pattern).All() {
+		found = append(found, patch.Update{Name: name, Installed: installed})
+	}
+	return found
+}
+
 // listPackages lists which of the selected hosts have the packages that match a pattern.
 func listPackages(c *call, r state.Reader, at scope) (any, error) {
 	pattern, olderThan := cmp.Or(c.query.Get("name"), "*"), c.query.Get("older_than")
@@ -280,17 +296,17 @@ func listPackages(c *call, r state.Reader, at scope) (any, error) {
 	state.Admit(r, at.org.ID)
 	var items []spec.InstalledPackage
 	for _, h := range selected.Hosts {
-		matching := inventory.PackagesOf(r, h.Row.ID).Matching(pattern)
+		matching := c.packagesOf(r, h.Row.ID, pattern)
 		if len(matching) == 0 {
 			continue
 		}
 		first, dates := inventory.DatesOfPackages(r, h.Row.ID)
 		family, _ := inventory.Fact(r, h.Row.ID, "osFamily")
-		for name, installed := range matching.All() {
-			if olderThan == "" || version.Installed(family, installed, olderThan) < 0 {
+		for _, p := range matching {
+			if olderThan == "" || version.Installed(family, p.Installed, olderThan) < 0 {
 				items = append(items, spec.InstalledPackage{
-					HostName: nameOfHost(r, h.Row), Package: name, Version: installed,
-					Since: cmp.Or(dates[name].Changed, first), Installed: cmp.Or(dates[name].Installed, first), FirstReport: first,
+					HostName: nameOfHost(r, h.Row), Package: p.Name, Version: p.Installed, Offered: p.Offered, Security: p.Security, Held: p.Held,
+					Since: cmp.Or(dates[p.Name].Changed, first), Installed: cmp.Or(dates[p.Name].Installed, first), FirstReport: first,
 				})
 			}
 		}

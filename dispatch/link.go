@@ -292,6 +292,7 @@ func (d *Dispatcher) onPresence(ctx context.Context, l *link, data []byte, done 
 	d.requestNative(ctx, l, a, wire.CommandFacts, p.Inventory.Facts)
 	d.requestNative(ctx, l, a, wire.CommandPackages, p.Inventory.Packages)
 	d.requestNative(ctx, l, a, wire.CommandCommands, p.Inventory.Commands)
+	d.requestNative(ctx, l, a, wire.CommandUpdates, p.Inventory.Updates)
 	return false, nil
 }
 

@@ -151,7 +151,8 @@ func (d *Dispatcher) encodeCollect(view *state.View, a *model.Agent, runID, comm
 	return seal(view, a, wire.KindCollect, c)
 }
 
-// runCleanup deletes old runs and old sealing keys every minute, and old versions of documents every hour.
+// runCleanup deletes old runs and old sealing keys every minute, and old versions of documents every hour. It also marks old
+// package indexes.
 func (d *Dispatcher) runCleanup(ctx context.Context) error {
 	for minute := 0; ; minute++ {
 		if sleep(ctx, time.Minute); ctx.Err() != nil {
@@ -159,6 +160,9 @@ func (d *Dispatcher) runCleanup(ctx context.Context) error {
 		}
 		view := d.cfg.Store.Local().WithTime(time.Now())
 		err := errors.Join(inventory.CleanRuns(ctx, d.cfg.Store, view), agents.DeleteOldSealingKeys(ctx, d.cfg.Store, view))
+		if err == nil && minute%10 == 0 {
+			err = inventory.MarkOldUpdates(ctx, d.cfg.Store, view)
+		}
 		if err == nil && minute%60 == 0 {
 			err = inventory.CleanVersions(ctx, d.cfg.Store, view, d.cfg.Documents)
 		}

@@ -59,6 +59,9 @@ type Inventory struct {
 	documents chan wire.Document
 	refresh   chan struct{}
 
+	updates        UpdateReader // may be nil
+	refreshUpdates chan struct{}
+
 	mu       sync.Mutex
 	digests  map[string]string // of the native documents, by command
 	running  map[request]bool
@@ -77,7 +80,7 @@ type keptAnswer struct {
 func New(m Machine, log *slog.Logger) *Inventory {
 	return &Inventory{
 		machine: m, log: log, requests: make(chan wire.Collect, maxRunning), documents: make(chan wire.Document), refresh: make(chan struct{}, 1),
-		digests: map[string]string{}, running: map[request]bool{},
+		digests: map[string]string{}, running: map[request]bool{}, refreshUpdates: make(chan struct{}, 1),
 	}
 }
 
@@ -89,14 +92,18 @@ func (v *Inventory) Digests() wire.NativeDigests {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	short := func(command string) string { return fmt.Sprintf("%.*s", announcedDigits, v.digests[command]) }
-	return wire.NativeDigests{Facts: short(wire.CommandFacts), Packages: short(wire.CommandPackages), Commands: short(wire.CommandCommands)}
+	return wire.NativeDigests{
+		Facts: short(wire.CommandFacts), Packages: short(wire.CommandPackages), Commands: short(wire.CommandCommands), Updates: short(wire.CommandUpdates),
+	}
 }
 
 // Refresh makes Run look for changes at once.
 func (v *Inventory) Refresh() {
-	select {
-	case v.refresh <- struct{}{}:
-	default:
+	for _, refresh := range []chan struct{}{v.refresh, v.refreshUpdates} {
+		select {
+		case refresh <- struct{}{}:
+		default:
+		}
 	}
 }
 
@@ -115,6 +122,9 @@ func (v *Inventory) Run(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { v.watch(ctx) })
+	if v.updates != nil {
+		wg.Go(func() { v.watchUpdates(ctx) })
+	}
 	for {
 		select {
 		case <-ctx.Done():
@@ -144,7 +154,7 @@ func (v *Inventory) send(ctx context.Context, d wire.Document) {
 func (v *Inventory) answer(ctx context.Context, c wire.Collect) wire.Document {
 	d, ok := v.keptFor(c.Run)
 	if !ok {
-		d = v.Collect(ctx, c.Command)
+		d = v.collect(ctx, c.Command, c.Run != "")
 		if d.Run = c.Run; d.Run != "" {
 			v.log.Debug("answered an inventory command", "command", d.Command, "run", d.Run, "refused", d.Refused, "status", d.ExitStatus)
 			v.mu.Lock()
@@ -212,6 +222,11 @@ func (v *Inventory) watch(ctx context.Context) {
 
 // Collect executes a command by its name or alias.
 func (v *Inventory) Collect(ctx context.Context, command string) wire.Document {
+	return v.collect(ctx, command, true)
+}
+
+// collect is like Collect. Only if a user has requested the command updates, that fetches the package index.
+func (v *Inventory) collect(ctx context.Context, command string, requested bool) wire.Document {
 	d, began := wire.Document{Command: command, Format: "json"}, time.Now()
 	var value any
 	var err error
@@ -222,6 +237,8 @@ func (v *Inventory) Collect(ctx context.Context, command string) wire.Document {
 		value, err = v.machine.Packages(ctx)
 	case wire.CommandCommands:
 		value = v.loadCommands()
+	case wire.CommandUpdates:
+		value, err = v.readUpdates(ctx, requested)
 	default:
 		return v.collectPlugin(ctx, command)
 	}

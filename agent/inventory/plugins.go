@@ -49,6 +49,7 @@ func Load(dir fs.FS) Commands {
 	c := Commands{Problems: []string{}, problemOf: map[string]string{}, Commands: []Plugin{
 		{Name: wire.CommandFacts, Description: "System, hardware and addresses", Format: "json", Allowed: true},
 		{Name: wire.CommandPackages, Description: "Installed packages with their versions", Format: "json", Allowed: true},
+		{Name: wire.CommandUpdates, Description: "Pending updates, stale services and reasons for a reboot", Format: "json", Allowed: true},
 		{Name: wire.CommandCommands, Description: "Inventory commands, and mistakes in their files", Format: "json", Allowed: true},
 	}}
 	entries, err := fs.ReadDir(dir, ".")

@@ -51,6 +51,8 @@ func inventory() []Section {
 				Query: []Param{
 					param[string]("name", "Only packages whose names match this pattern."), selectorParam(),
 					param[string]("older_than", "Only versions before this one."),
+					param[bool]("updates", "Only packages that have an update, with the offered version."),
+					param[bool]("security", "Only packages that have a security update, with the offered version."),
 				},
 				Func: "ListInstalledPackages", Doc: "returns the packages that hosts have installed."},
 		}},
@@ -136,6 +138,10 @@ type InstalledPackage struct {
 	Since       time.Time `json:"since"`       // in this version
 	Installed   time.Time `json:"installed"`   // in any version
 	FirstReport time.Time `json:"firstReport"` // of the host; a time that equals it means "or earlier"
+
+	Offered  string `json:"offered,omitempty"`  // with updates or security: the newer version
+	Security bool   `json:"security,omitempty"` // the newer version fixes a vulnerability
+	Held     string `json:"held,omitempty"`     // why patching leaves it alone: hold, pinned, phased or kept back
 }
 
 func (p InstalledPackage) sortKey() string {

@@ -16,6 +16,7 @@ const (
 	CommandFacts    = "facts"
 	CommandPackages = "packages"
 	CommandCommands = "commands"
+	CommandUpdates  = "updates"
 )
 
 // MaxDocument is the maximum size of Document.Value in bytes.
@@ -50,4 +51,5 @@ type NativeDigests struct {
 	Facts    string `json:"facts,omitempty"`
 	Packages string `json:"packages,omitempty"`
 	Commands string `json:"commands,omitempty"`
+	Updates  string `json:"updates,omitempty"`
 }

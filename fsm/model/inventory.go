@@ -11,7 +11,27 @@ const (
 	DocumentFacts    = "facts"
 	DocumentPackages = "packages"
 	DocumentCommands = "commands"
+	DocumentUpdates  = "updates"
 )
+
+// UpdatesState is the most urgent word for the updates of a host.
+type UpdatesState string
+
+// The states of updates.
+const (
+	UpdatesUnknown  UpdatesState = "unknown" // the package index is old, missing or incomplete
+	UpdatesSecurity UpdatesState = "security"
+	UpdatesAny      UpdatesState = "any"
+	UpdatesNone     UpdatesState = "none"
+)
+
+// HostUpdates summarizes the document updates of a host. Held packages do not count.
+type HostUpdates struct {
+	State    UpdatesState `json:"state"`
+	Pending  int          `json:"pending"`          // number of packages that patching would upgrade
+	Security int          `json:"security"`         // how many of them are for security
+	Reboot   bool         `json:"reboot,omitempty"` // the machine needs a reboot
+}
 
 // Execution describes one execution of an inventory command.
 type Execution struct {

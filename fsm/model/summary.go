@@ -52,6 +52,7 @@ type HostSummary struct {
 	Applications []string      `json:"applications"`     // names of its applications
 	Labels       Labels        `json:"labels,omitempty"` // its own, and those of rules
 	Drift        int           `json:"drift"`            // number of compliance errors
+	Updates      *HostUpdates  `json:"updates,omitempty"` // missing without a machine
 	LastChange   *LastChange   `json:"lastChange,omitempty"`
 }
 

@@ -145,13 +145,16 @@ func (p aptGet) arguments(t transaction) []string {
 	return slices.Concat(options, p.options, []string{"install", "--", t.target("=")})
 }
 
-// commit also completes a dpkg run that was interrupted.
 func (p aptGet) commit(ctx context.Context, t transaction) error {
 	argv := apt.Get(p.lockWait)
 	if t.install != "" && len(t.removed) == 0 { // another program may install a conflicting package after the simulation
 		argv = append(argv, "--no-remove")
 	}
-	argv = append(argv, p.arguments(t)...)
+	return p.run(ctx, append(argv, p.arguments(t)...), t.from.incomplete())
+}
+
+// run runs apt-get. It also completes a dpkg run that was interrupted, and with incomplete one that has failed.
+func (p aptGet) run(ctx context.Context, argv []string, incomplete bool) error {
 	r, err := apt.Run(ctx, p.sys, argv...)
 	if err == nil && r.ExitCode != 0 && strings.Contains(r.Stderr, "dpkg was interrupted") {
 		if err = p.configurePending(ctx); err == nil {
@@ -161,7 +164,7 @@ func (p aptGet) commit(ctx context.Context, t transaction) error {
 	switch {
 	case err != nil:
 		return err
-	case r.ExitCode == 0 && t.from.incomplete(): // apt does not run pending triggers if it has nothing else to do
+	case r.ExitCode == 0 && incomplete: // apt does not run pending triggers if it has nothing else to do
 		return p.configurePending(ctx)
 	case r.ExitCode == 0:
 		return nil

@@ -73,13 +73,18 @@ func parseSolvables(text string) (all []solvable) {
 			list = element[1]
 			continue
 		}
-		values := map[string]string{}
-		for _, attribute := range zypperAttribute.FindAllStringSubmatch(element[2], -1) {
-			values[attribute[1]] = attribute[2]
-		}
+		values := zypperAttributes(element[2])
 		all = append(all, solvable{list, rpmName(values["name"] + "." + values["arch"]), values["edition"]})
 	}
 	return all
+}
+
+func zypperAttributes(element string) map[string]string {
+	values := map[string]string{}
+	for _, attribute := range zypperAttribute.FindAllStringSubmatch(element, -1) {
+		values[attribute[1]] = attribute[2]
+	}
+	return values
 }
 
 // query returns the packages that a command lists.

@@ -18,7 +18,7 @@ const (
 )
 
 func facetKeys() []string {
-	return []string{keyState, keyEnvironment, keyApplication, keyOS, keyPlatform, keyAgent}
+	return []string{keyState, keyEnvironment, keyApplication, keyOS, keyPlatform, keyAgent, keyUpdates, keyReboot}
 }
 
 // distinctOf returns the sorted values of a host, each once. It reuses buffer.
@@ -51,8 +51,8 @@ func (q *query) count(values valuesFunc, hosts []*Host) map[string]int {
 	return counts
 }
 
-// Facets counts the hosts by state, environment, application, system, platform and agent. Except for applications, the terms of
-// a facet's own key are left out, so that it shows what other values would select.
+// Facets counts the hosts by state, environment, application, system, platform, agent, updates and reboot. Except for applications, the
+// terms of a facet's own key are left out, so that it shows what other values would select.
 func (s *Selection) Facets() map[string][]model.Facet {
 	all, matching := map[string][]model.Facet{}, classify(s.Hosts)
 	for _, key := range facetKeys() {

@@ -30,6 +30,8 @@ const (
 	keyAgent        = "agent"
 	keyAgentVersion = "agent.version"
 	keyDrift        = "drift"
+	keyUpdates      = "updates"
+	keyReboot       = "reboot"
 	keyLabel        = "label"
 	keySetting      = "setting"
 	keyFact         = "fact"
@@ -41,7 +43,7 @@ const (
 func plainKeys() []string {
 	return []string{
 		keyState, keyEnvironment, keyApplication, keyName, keyID, keyAddress, keyOS, keyPlatform, keyDistribution, keyHostgroup, keyRole,
-		keyAgent, keyAgentVersion, keyDrift, keyReason,
+		keyAgent, keyAgentVersion, keyDrift, keyReason, keyUpdates, keyReboot,
 	}
 }
 
@@ -169,6 +171,10 @@ func (q *query) hostField(key string) *field {
 	case keyAgent:
 		f.values, f.normalize, f.versions = single(func(h *Host) string { return h.Summary.Agent }), q.agentWord, true
 		f.synonyms = single(func(h *Host) string { return h.Summary.AgentVersion })
+	case keyUpdates:
+		return q.updatesField()
+	case keyReboot:
+		return q.rebootField()
 	case keyAgentVersion:
 		f.values, f.versions = single(func(h *Host) string { return h.Summary.AgentVersion }), true
 	case keyDrift:

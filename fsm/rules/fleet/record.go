@@ -44,6 +44,7 @@ type record struct {
 	documents []*model.DocumentRow
 	facts     inventory.Facts
 	packages  *model.DocumentRow // nil until they are reported
+	reboot    string // the value of that key
 	osFamily  string
 	addresses []string // the main one first
 	profile   profile
@@ -122,6 +123,15 @@ func (rec *record) readMachine(r state.Reader) {
 	rec.base.OS = shorten(strings.TrimSpace(fact("os") + " " + fact("osVersion")))
 	rec.osFamily = unique.Make(fact("osFamily")).Value()
 	rec.base.Power, rec.base.Locked = rec.instance.State, rec.instance.Locked
+	updates, reported := inventory.CountUpdates(r, rec.Row.ID)
+	switch rec.base.Updates = &updates; {
+	case !reported:
+		rec.reboot = rebootUnknown
+	case updates.Reboot:
+		rec.reboot = rebootRequired
+	default:
+		rec.reboot = rebootNo
+	}
 }
 
 // fact returns a fact of the host, else the property of its machine with that name, else "".

@@ -34,6 +34,8 @@ type class struct {
 	names     *names
 	status    model.HostStatus
 	os, agent string
+
+	updates, reboot string
 }
 
 // names are the names of the objects in a profile.
@@ -86,7 +88,7 @@ func (s *summarizer) summarize(rec *record, old *Host) *Host {
 	if same && maps.Equal(old.RuleLabels, h.RuleLabels) && slices.Equal(old.unsureLabels, h.unsureLabels) && old.rulesSkipped == h.rulesSkipped {
 		return old
 	}
-	h.class = unique.Make(class{n, h.Summary.Status, h.Summary.OS, h.Summary.Agent})
+	h.class = unique.Make(class{n, h.Summary.Status, h.Summary.OS, h.Summary.Agent, h.updatesWord(), h.reboot})
 	h.sortName = h.Summary.Name + "\x00" + n.environment
 	h.Summary.Path = n.hostsPath + url.PathEscape(h.Summary.Name)
 	if h.RuleLabels != nil {

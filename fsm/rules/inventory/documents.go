@@ -16,7 +16,7 @@ import (
 
 // Native reports whether agents provide a command without a plugin. Native documents hold no secrets; all others may.
 func Native(command string) bool {
-	return command == model.DocumentFacts || command == model.DocumentPackages || command == model.DocumentCommands
+	return command == model.DocumentFacts || command == model.DocumentPackages || command == model.DocumentCommands || command == model.DocumentUpdates
 }
 
 // Get returns a host's document, or false if the command has never returned a value.

@@ -64,7 +64,7 @@ func isShortText(s string) bool {
 // validateValue checks that a value is JSON within the limits, and that a native document has its shape.
 func validateValue(command string, value []byte) error {
 	limit := maxValue
-	if command == model.DocumentPackages {
+	if command == model.DocumentPackages || command == model.DocumentUpdates {
 		limit = maxPackagesSize
 	} else if Native(command) {
 		limit = maxNativeSize
@@ -89,6 +89,8 @@ func validateValue(command string, value []byte) error {
 		return new(Facts).UnmarshalJSON(value)
 	case model.DocumentPackages:
 		return new(Packages).UnmarshalJSON(value)
+	case model.DocumentUpdates:
+		return new(updateCounts).UnmarshalJSON(value)
 	}
 	return nil
 }

@@ -18,7 +18,7 @@ import (
 )
 
 const documentHelp = `A document is the response of one host to one inventory command. It gets a new version when the response changes.
-Agents keep facts, packages and commands current by themselves; muster inventory run asks for the others.
+Agents keep facts, packages, updates and commands current by themselves; muster inventory run asks for the others.
 
 WHEN is the number of a version, yesterday, a day like 2026-01-31, a time like 2026-01-31T12:00:00Z, or how long ago like 24h or 7d.`
 
@@ -275,9 +275,12 @@ func packageCommand() command {
 		use: "list [PACKAGE]", short: "List who has a package, in which version, and since when", run: listPackages,
 		long: "PACKAGE is a name, or a pattern like 'libssl*'. SINCE is when the host first reported this version, INSTALLED when it first\n" +
 			"reported the package. \"before\" means that it was in the host's first report already.",
-		example: "  muster inventory package list openssl --older-than 3.0.15\n  muster inventory package list 'nginx*' -q env:prod -o csv",
+		example: "  muster inventory package list openssl --older-than 3.0.15\n  muster inventory package list 'nginx*' -q env:prod -o csv\n" +
+			"  muster inventory package list --updates --security",
 		flags: func(f *pflag.FlagSet) {
 			queryFlag(f)
+			f.Bool("updates", false, "only packages that have an update, with the offered version")
+			f.Bool("security", false, "only packages that have a security update")
 			f.String("older-than", "", "only versions below this `VERSION`")
 		},
 	}}}
@@ -290,6 +293,9 @@ func listPackages(s *session) error {
 	op, err := s.acrossHosts("inventory.packages.list", "name")
 	if err != nil {
 		return err
+	}
+	if s.on("updates") || s.on("security") {
+		return listUpdates(s, op)
 	}
 	cols := columns("HOST", "host", "ENVIRONMENT", "environment", "PACKAGE", "package", "VERSION", "version", "SINCE", "since", "INSTALLED", "installed")
 	if !s.tabular() {

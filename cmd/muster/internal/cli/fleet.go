@@ -81,7 +81,8 @@ func listHosts(s *session) error {
 	}
 	cols := columns("NAME", "name", "ENVIRONMENT", "environment", "STATUS", "status", "ADDRESS", "address", "APPLICATIONS", "applications")
 	if s.form != formTable {
-		cols = append(cols, columns("AGENT", "agent", "OS", "os", "DRIFT", "drift", "LABELS", "labels", "CHANGED", "lastChange.time", "LAST CHANGE", "lastChange.description")...)
+		cols = append(cols, columns("AGENT", "agent", "OS", "os", "DRIFT", "drift", "UPDATES", "updates.state", "REBOOT", "updates.reboot",
+			"LABELS", "labels", "CHANGED", "lastChange.time", "LAST CHANGE", "lastChange.description")...)
 	}
 	if err := s.printList(documentsOf(list.Items), append(cols, columns("REASON", "reason")...)); err != nil {
 		return err

@@ -21,8 +21,8 @@ import (
 
 const runHelp = `Ask hosts to execute an inventory command, and show their responses as they come. Each is stored: see muster inventory document.
 
-Only the command's name is sent. What it runs is defined on each machine, by a file in /etc/muster-agent/plugins; facts, packages
-and commands are built in. muster inventory document show HOST commands lists what a machine has.
+Only the command's name is sent. What it runs is defined on each machine, by a file in /etc/muster-agent/plugins; facts, packages,
+updates and commands are built in. muster inventory document show HOST commands lists what a machine has.
 
 The command ends when all connected hosts have responded. Offline hosts are named, and respond when they return within 7 days.
 The exit status is 3 if the command failed on a host, and 4 after --timeout.`

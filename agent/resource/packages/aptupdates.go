@@ -1,0 +1,139 @@
+package packages
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/muster-hq/muster/agent/resource/apt"
+	"github.com/muster-hq/muster/agent/resource/pkgmgr"
+	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/internal/collection/patch"
+	"github.com/muster-hq/muster/internal/collection/version"
+)
+
+func (p aptGet) offers(ctx context.Context, installed map[string]status, keep []status) (map[string]offer, error) {
+	text, err := p.query(ctx, "apt-cache", "policy", apt.NoStatusCache)
+	if err != nil {
+		return nil, err
+	}
+	sources := parseSources(text)
+	if len(sources) == 0 {
+		return nil, errors.New("apt has no package index: the machine has no repositories, or their lists were deleted")
+	}
+	text, err = p.query(ctx, append([]string{"apt-cache", "policy", exactNames, apt.NoStatusCache, "--"}, slices.Sorted(maps.Keys(installed))...)...)
+	offers := parseOffers(text, sources)
+	if err != nil || len(offers) == 0 {
+		return nil, err
+	}
+	possible, _, err := p.simulateArguments(ctx, upgradeArguments([]string{"--with-new-pkgs", "upgrade"}, nil, keep))
+	for name, o := range offers {
+		if possible[name] == o.version {
+			o.held = ""
+		} else if o.held == "" {
+			o.held = patch.KeptBack
+		}
+		offers[name] = o
+	}
+	return offers, err
+}
+
+var (
+	aptSource          = regexp.MustCompile(`^ +-?\d+ (\S*[:/].*)$`)
+	aptSecurityRelease = regexp.MustCompile(`(?i)^ +release (.*,)?[anl]=[^,]*security`)
+	aptVersion         = regexp.MustCompile(`^ (?:\*\*\*|   ) (\S+) (-?\d+)( \(phased)?`)
+)
+
+// parseSources returns the indexes in the output of apt-cache policy, and whether each is for security.
+func parseSources(text string) map[string]bool {
+	sources, last := map[string]bool{}, ""
+	text, _, _ = strings.Cut(text, "Pinned packages:")
+	for line := range strings.SplitSeq(text, "\n") {
+		if m := aptSource.FindStringSubmatch(line); m != nil {
+			last = m[1]
+			sources[last] = false
+		} else if aptSecurityRelease.MatchString(line) {
+			sources[last] = true
+		}
+	}
+	delete(sources, pkgmgr.DpkgStatus)
+	return sources
+}
+
+// parseOffers returns the candidates in the output of apt-cache policy that are newer than what is installed. An update is for security if
+// any source of any newer version is: a fix is copied to the main suite, and later versions there contain it.
+func parseOffers(text string, security map[string]bool) map[string]offer {
+	offers := map[string]offer{}
+	var name, installed, listed string
+	for line := range strings.SplitSeq(text, "\n") {
+		o, offered := offers[name]
+		key, value, _ := strings.Cut(strings.TrimSpace(line), ": ")
+		switch {
+		case !strings.HasPrefix(line, " "):
+			name, listed = strings.TrimSuffix(line, ":"), ""
+			continue
+		case key == "Installed":
+			installed = value
+			continue
+		case key == "Candidate" && value != "(none)" && version.Debian(value, installed) > 0:
+			o.version = value
+		case !offered:
+			continue
+		}
+		if m := aptVersion.FindStringSubmatch(line); m != nil {
+			listed = m[1]
+			if priority, _ := strconv.Atoi(m[2]); priority > 0 {
+				o.allowed = append(o.allowed, listed)
+			}
+			if listed == o.version && m[3] != "" {
+				o.held = patch.Phased
+			}
+		} else if m := aptSource.FindStringSubmatch(line); m != nil && security[m[1]] && version.Debian(listed, installed) > 0 {
+			o.security = true
+		}
+		offers[name] = o
+	}
+	return offers
+}
+
+// upgradeArguments names the packages to keep with their installed versions, so that apt cannot choose others.
+func upgradeArguments(verb []string, upgrades []patch.Upgrade, keep []status) []string {
+	args := slices.Concat([]string{exactNames, "--only-upgrade"}, verb, []string{"--"})
+	for _, u := range upgrades {
+		args = append(args, u.Name+"="+u.After)
+	}
+	for _, s := range keep {
+		args = append(args, s.name+"="+s.version)
+	}
+	return args
+}
+
+var aptInstalls = regexp.MustCompile(`(?m)^Inst (\S+) (?:\[\S+\] )?\((\S+)`)
+
+func (p aptGet) simulateArguments(ctx context.Context, args []string) (installed map[string]string, removed []string, err error) {
+	r, err := p.sys.Run(ctx, sys.Command{Limit: listLimit, Argv: slices.Concat(apt.Get(p.lockWait), []string{"--simulate"}, args)})
+	if err != nil {
+		return nil, nil, err
+	}
+	if r.ExitCode != 0 {
+		return nil, nil, fmt.Errorf("apt refuses the updates: %s", apt.ErrorText(r))
+	}
+	installed = map[string]string{}
+	for _, m := range aptInstalls.FindAllStringSubmatch(r.Stdout, -1) {
+		installed[m[1]] = m[2]
+	}
+	return installed, parseRemoved(r.Stdout), nil
+}
+
+func (p aptGet) simulateUpgrades(ctx context.Context, upgrades []patch.Upgrade, keep []status) (map[string]string, []string, error) {
+	return p.simulateArguments(ctx, upgradeArguments([]string{"install"}, upgrades, keep))
+}
+
+func (p aptGet) commitUpgrades(ctx context.Context, upgrades []patch.Upgrade, keep []status) error {
+	return p.run(ctx, append(apt.Get(p.lockWait), upgradeArguments([]string{"--no-remove", "install"}, upgrades, keep)...), false)
+}

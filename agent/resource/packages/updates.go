@@ -1,0 +1,258 @@
+package packages
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/agent/resource/pkgmgr"
+	"github.com/muster-hq/muster/internal/collection/patch"
+	"github.com/muster-hq/muster/internal/collection/pkgname"
+	"github.com/muster-hq/muster/internal/collection/version"
+)
+
+// updater is a provider that knows which updates are for security. keep is installed packages that must stay in their versions.
+type updater interface {
+	// offers returns the newer versions in the index, by name. It needs no network.
+	offers(ctx context.Context, installed map[string]status, keep []status) (map[string]offer, error)
+	// simulateUpgrades returns the versions that commitUpgrades would install, by name, and the packages that it would remove.
+	simulateUpgrades(ctx context.Context, upgrades []patch.Upgrade, keep []status) (installed map[string]string, removed []string, err error)
+	commitUpgrades(ctx context.Context, upgrades []patch.Upgrade, keep []status) error
+}
+
+// offer is the version to which a package would be upgraded.
+type offer struct {
+	version  string
+	security bool
+	held     string   // patch.Phased, patch.KeptBack or ""
+	allowed  []string // versions that the machine's preferences allow; nil: all in the index
+}
+
+// Declared has the attributes of the packages that applications declare, by id.
+type Declared map[string]json.RawMessage
+
+// survey is the packages of a machine with their updates.
+type survey struct {
+	manager
+	updater
+	db        database
+	installed map[string]status
+	pinned    []status
+	offered   map[string]offer
+}
+
+func (c *Collection) updater() (survey, error) {
+	m, err := c.manager()
+	u, ok := m.provider.(updater)
+	if err == nil && !ok {
+		err = fmt.Errorf("%s does not say which updates are for security: patching needs apt, dnf or zypper", m.name)
+	}
+	return survey{manager: m, updater: u}, err
+}
+
+// readInstalled reads the database. Of several kernels, the newest counts.
+func (s *survey) readInstalled(ctx context.Context) (err error) {
+	s.db, err = s.read(ctx)
+	s.installed = map[string]status{}
+	for _, p := range s.db.packages {
+		if p.present() {
+			s.installed[p.name] = p
+		}
+	}
+	return err
+}
+
+func (s *survey) readOffers(ctx context.Context, declared Declared) (err error) {
+	if err := s.readInstalled(ctx); err != nil {
+		return err
+	}
+	for _, id := range slices.Sorted(maps.Keys(declared)) {
+		var w Want
+		if p, ok := s.installed[s.canonical(s.db, id)]; ok && json.Unmarshal(declared[id], &w) == nil && w.Version != "" {
+			s.pinned = append(s.pinned, p)
+		}
+	}
+	s.offered, err = s.offers(ctx, s.installed, s.pinned)
+	return err
+}
+
+// held returns why a package must not change, or "".
+func (s *survey) held(name string) string {
+	switch {
+	case slices.ContainsFunc(s.pinned, func(p status) bool { return p.name == name }):
+		return patch.Pinned
+	case s.db.held(name):
+		return patch.Hold
+	}
+	return s.offered[name].held
+}
+
+// order compares two complete versions.
+func (s *survey) order(a, b string) int {
+	if s.name == pkgname.Apt {
+		return version.Debian(a, b)
+	}
+	return compareComplete(a, b)
+}
+
+// compareComplete compares two versions of rpm. A missing epoch is 0.
+func compareComplete(a, b string) int {
+	if !strings.Contains(b, ":") {
+		b = "0:" + b
+	}
+	return compareVersions(a, b)
+}
+
+// exclusively runs f while no other change of packages runs.
+func (c *Collection) exclusively(ctx context.Context, m manager, f func() error) error {
+	select {
+	case c.changing <- struct{}{}:
+		defer func() { <-c.changing }()
+	case <-ctx.Done():
+		return fmt.Errorf("wait for another change of packages: %w", ctx.Err())
+	}
+	if err := pkgmgr.Wait(ctx, m.sys, m.name, m.lockWait); err != nil {
+		return err
+	}
+	return f()
+}
+
+// Refresh fetches the package index. One repository that cannot be read is an error.
+func (c *Collection) Refresh(ctx context.Context) error {
+	s, err := c.updater()
+	if err != nil {
+		return err
+	}
+	return c.exclusively(ctx, s.manager, func() error { return s.refresh(ctx) })
+}
+
+// Updates returns the packages of which the index has newer versions, by name.
+func (c *Collection) Updates(ctx context.Context, declared Declared) (all []patch.Update, err error) {
+	s, err := c.updater()
+	if err == nil {
+		err = c.exclusively(ctx, s.manager, func() error { return s.readOffers(ctx, declared) })
+	}
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range slices.Sorted(maps.Keys(s.offered)) {
+		if p, ok := s.installed[name]; ok && s.order(s.offered[name].version, p.version) > 0 {
+			all = append(all, patch.Update{Name: name, Installed: p.version, Offered: s.offered[name].version, Security: s.offered[name].security, Held: s.held(name)})
+		}
+	}
+	return all, nil
+}
+
+// Upgrade brings installed packages to newer versions from the machine's repositories, with the dependencies that these need. It refuses
+// to install another package, to downgrade or remove one, and to change one that is held. It calls begin before it changes anything.
+// It returns the versions of the wanted packages and of all that have changed, also after an error of the package manager.
+func (c *Collection) Upgrade(ctx context.Context, wanted []patch.Upgrade, declared Declared, begin func([]patch.Upgrade) error) (done []patch.Upgrade, err error) {
+	s, err := c.updater()
+	if err != nil {
+		return nil, err
+	}
+	err = c.exclusively(ctx, s.manager, func() error {
+		if err := s.readOffers(ctx, declared); err != nil {
+			return err
+		}
+		todo, expected, err := s.planUpgrades(ctx, wanted)
+		if err != nil {
+			return err
+		}
+		before := s.installed
+		if len(todo) > 0 {
+			if err := begin(expected); err != nil {
+				return err
+			}
+			err = s.commitUpgrades(ctx, todo, s.pinned)
+			if unread := s.readInstalled(context.WithoutCancel(ctx)); unread != nil {
+				return errors.Join(err, unread)
+			}
+		}
+		done = s.differences(before, wanted)
+		return cmp.Or(err, s.verifyUpgrades(todo))
+	})
+	return done, err
+}
+
+// planUpgrades returns those of the wanted upgrades that are not done yet, and all that would change with them.
+func (s *survey) planUpgrades(ctx context.Context, wanted []patch.Upgrade) (todo, expected []patch.Upgrade, err error) {
+	for _, u := range wanted {
+		p, ok := s.installed[u.Name]
+		switch {
+		case !ok:
+			return nil, nil, fmt.Errorf("package %s is not installed, and patching only upgrades", u.Name)
+		case s.order(p.version, u.After) > 0, p.version == u.After && p.installed(): // something else has upgraded it
+			continue
+		case p.version != u.After:
+			if err := s.checkOffered(ctx, u); err != nil {
+				return nil, nil, err
+			}
+		}
+		todo = append(todo, u)
+	}
+	if len(todo) == 0 {
+		return nil, nil, nil
+	}
+	versions, removed, err := s.simulateUpgrades(ctx, todo, s.pinned)
+	if err != nil {
+		return nil, nil, err
+	}
+	if len(removed) > 0 {
+		return nil, nil, fmt.Errorf("these updates would remove %s, and patching removes nothing", strings.Join(removed, ", "))
+	}
+	for _, name := range slices.Sorted(maps.Keys(versions)) {
+		p, ok := s.installed[name]
+		switch {
+		case p.version == versions[name]:
+		case ok && s.order(versions[name], p.version) < 0:
+			return nil, nil, fmt.Errorf("these updates would downgrade %s, and patching only upgrades", name)
+		case s.held(name) == patch.Hold || s.held(name) == patch.Pinned:
+			return nil, nil, fmt.Errorf("these updates would change %s, which is held (%s)", name, s.held(name))
+		}
+		expected = append(expected, patch.Upgrade{Name: name, Before: p.version, After: versions[name]})
+	}
+	return todo, expected, nil
+}
+
+// checkOffered returns an error unless the machine's own repositories and preferences offer a version.
+func (s *survey) checkOffered(ctx context.Context, u patch.Upgrade) (err error) {
+	o, ok := s.offered[u.Name]
+	if why := s.held(u.Name); why != "" {
+		return fmt.Errorf("package %s is held (%s): patch again for a new plan, which leaves it alone", u.Name, why)
+	}
+	if ok && o.version != u.After && o.allowed == nil {
+		if o.allowed, err = s.versions(ctx, u.Name); err != nil {
+			return err
+		}
+	}
+	if !ok || o.version != u.After && (s.order(u.After, o.version) > 0 || !slices.Contains(o.allowed, u.After)) {
+		return fmt.Errorf("the machine's repositories no longer offer version %s of %s: patch again for a new plan", u.After, u.Name)
+	}
+	return nil
+}
+
+// differences returns the wanted packages, and those that have changed since before.
+func (s *survey) differences(before map[string]status, wanted []patch.Upgrade) (all []patch.Upgrade) {
+	for _, name := range slices.Sorted(maps.Keys(s.installed)) {
+		u := patch.Upgrade{Name: name, Before: before[name].version, After: s.installed[name].version}
+		if u.Before != u.After || slices.ContainsFunc(wanted, func(w patch.Upgrade) bool { return w.Name == name }) {
+			all = append(all, u)
+		}
+	}
+	return all
+}
+
+func (s *survey) verifyUpgrades(upgrades []patch.Upgrade) error {
+	for _, u := range upgrades {
+		if p := s.installed[u.Name]; !p.installed() || p.version != u.After {
+			return fmt.Errorf("%s ended without an error, but %s is %s in version %s instead of %s", s.name, u.Name, cmp.Or(p.state, notInstalled), p.version, u.After)
+		}
+	}
+	return nil
+}
