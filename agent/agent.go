@@ -74,6 +74,8 @@ type Options struct {
 	Access Access
 	// Inventory answers inventory commands. If it is nil, the agent ignores them.
 	Inventory inventory.Machine
+	// Patcher is nil unless the agent manages the whole machine. Without it, patches and reboots fail.
+	Patcher Patcher
 
 	boot func() (string, time.Duration) // replaces the clock of the kernel, which ignores the virtual time of tests
 }
@@ -105,6 +107,7 @@ type Agent struct {
 	queries      *queries
 	executions   *once.Runner
 	inventory    *inventory.Inventory // may be nil
+	patcher      Patcher              // may be nil
 	fixedSensors map[string]any       // replace measured values
 	refused      func(ctx context.Context) error
 	untrusted    func(ctx context.Context) error
@@ -184,6 +187,7 @@ func Open(o Options) (*Agent, error) {
 	if o.Inventory != nil {
 		a.inventory = inventory.New(o.Inventory, a.log)
 	}
+	a.setPatcher(o.Patcher)
 	for _, c := range o.Collections {
 		a.collections[c.Name()] = c
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/internal/allow"
+	"github.com/muster-hq/muster/internal/collection/patch"
 )
 
 // Access is what the owner of the machine lets the server do. The zero value has all permissions, for all accounts.
@@ -44,6 +45,9 @@ func (c Access) check(message any) error {
 		}
 		if m.Risky != nil || m.Monitor != nil || m.Content != "" || m.Notifies != nil || m.Restart != nil { // these act beside the verb
 			p = allow.Changes
+		}
+		if isPatchStep(m) && (m.Collection != patch.Collection || m.Want != nil || m.Handles != "" || m.Successor != "") {
+			return fmt.Errorf("a step with the verb %s cannot concern a resource", m.Verb)
 		}
 		return c.Allow.Check(p)
 	case wire.Question:

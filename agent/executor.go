@@ -82,7 +82,7 @@ func (a *Agent) execute(ctx context.Context, p journal.Progress, holding func())
 	if err := ex.load(ctx, holding); err != nil {
 		return err
 	}
-	ex.expired = len(p.Ended) == 0 && p.Begun == nil && !a.clock.now().Before(p.Order.Expires)
+	ex.expired = len(p.Ended) == 0 && p.Begun == nil && (!a.clock.now().Before(p.Order.Expires) || ex.missedReboot())
 	release := a.holdChecks(ex.steps)
 	defer release(-1, true)
 	holding()
@@ -340,7 +340,8 @@ func (ex *execution) finish(ctx context.Context) error {
 	return nil
 }
 
-// runStep runs one step. It journals the outcome unless the step changed nothing: then it can run again after a crash.
+// runStep runs one step. It journals the outcome unless the step changed nothing: then it can run again after a crash. Steps that patch
+// are always journaled, so that they do not run again after their reboot.
 func (ex *execution) runStep(ctx context.Context, num int) (wire.StepResult, error) {
 	var begun *journal.Begun
 	if ex.begun != nil && ex.begun.Step == num {
@@ -365,7 +366,7 @@ func (ex *execution) runStep(ctx context.Context, num int) (wire.StepResult, err
 		ex.recordTime(r, started)
 	}
 	debt := ex.restartDebt(s, r.Status)
-	if debt == nil && begun == nil && !r.Changed && (r.Status == wire.StatusOK || r.Status == wire.StatusSkipped) {
+	if debt == nil && begun == nil && !r.Changed && !isPatchStep(s.Step) && (r.Status == wire.StatusOK || r.Status == wire.StatusSkipped) {
 		return r, nil
 	}
 	if err := ex.a.retryWrite(ctx, ex.a.ledger.Sync); err != nil {
@@ -403,6 +404,9 @@ func (ex *execution) outcome(ctx context.Context, s step, begun *journal.Begun, 
 	}
 	if s.Verb == wire.VerbUpgrade {
 		return ex.upgrade(ctx, s, begun != nil, r)
+	}
+	if isPatchStep(s.Step) {
+		return ex.patchOutcome(ctx, s, begun, r)
 	}
 	c, err := ex.a.collection(s.Collection)
 	if err != nil {

@@ -160,6 +160,7 @@ func (d *Dispatcher) Run(ctx context.Context) error {
 	start("answers", d.runAnswers)
 	start("offers", d.runOffers)
 	start("reports", d.runReports)
+	start("reboots", d.runReboots)
 	start("cleanup", d.runCleanup)
 	start("brokers", d.runBrokerHealth)
 	start("queue cleanup", d.runQueueCleanup)

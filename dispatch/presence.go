@@ -107,7 +107,7 @@ func (p *presence) markSeen(agentID, hub string, hb wire.Presence, now time.Time
 	p.seen[agentID] = lastSeen{at: now, hub: hub, started: started}
 	connected := !known || last.hub != hub || !last.started.Equal(started) || now.Sub(last.at) > maxMissedHeartbeats*p.heartbeat
 	if connected || hb.Version != "" {
-		t := agents.Transition{AgentID: agentID, Up: true, Version: hb.Version, Journal: hb.Journal, Problem: hb.Problem}
+		t := agents.Transition{AgentID: agentID, Up: true, Version: hb.Version, Journal: hb.Journal, Problem: hb.Problem, Started: hb.Started}
 		t.Pause = model.AgentPause{Until: hb.Policy.PausedUntil, Local: hb.Policy.LocalPause}
 		if !hb.Connected.IsZero() {
 			all := addHeartbeat(p.connected[agentID], hb, p.heartbeat, now)

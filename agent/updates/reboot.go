@@ -18,9 +18,6 @@ const (
 
 func hasSystemd() bool { return exists(os.DirFS("/"), "run/systemd/system") }
 
-// BootID returns the id of the current boot, or "".
-func (m *Machine) BootID() string { return sys.BootID() }
-
 // Reboot asks the init system for an orderly reboot, once no package manager runs.
 func (m *Machine) Reboot(ctx context.Context) error {
 	if err := pkgmgr.Wait(ctx, m.sys, m.packages.Provider(ctx).Name, refreshTimeout); err != nil {

@@ -121,6 +121,13 @@ func (c *Client) Trying() *Client {
 	return &out
 }
 
+// Direct returns a client like c whose writes are no dry runs, have no waves, and are not tracked.
+func (c *Client) Direct() *Client {
+	out := *c
+	out.cfg.DryRun, out.cfg.Waves, out.rollout = false, nil, nil
+	return &out
+}
+
 // URL returns the root of the API.
 func (c *Client) URL() string { return strings.TrimRight(c.cfg.URL, "/") }
 

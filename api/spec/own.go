@@ -57,7 +57,7 @@ func own() []Section {
 			{Name: "host.machine.token", Method: POST, Path: "{H}/machine/token", Status: 200, Response: jsonOf[EnrolToken](),
 				Func: "GetMachineToken", Doc: "returns the enrolment token of a machine that is being provisioned, until it is used."},
 			{Name: "host.machine.reboot", Method: PUT, Path: "{H}/machine/_reboot", Status: 202,
-				Func: "RebootMachine", Doc: "reboots a machine."},
+				Func: "RebootMachine", Doc: "reboots a machine through its platform. The work ends when its agent is back."},
 			{Name: "host.machine.adopt", Method: PUT, Path: "{H}/machine/_adopt", Status: 200, Response: jsonOf[model.Instance](),
 				Query: []Param{required("machine", "ID of the machine in the platform's list.")},
 				Func:  "AdoptMachine", Doc: "gives a host an orphaned machine of its platform."},

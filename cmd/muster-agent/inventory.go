@@ -12,9 +12,13 @@ import (
 	"strings"
 	"text/tabwriter"
 
+	"github.com/muster-hq/muster/agent"
 	"github.com/muster-hq/muster/agent/inventory"
 	"github.com/muster-hq/muster/agent/plugin"
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/resource/packages"
 	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/agent/updates"
 	"github.com/muster-hq/muster/dispatch/wire"
 )
 
@@ -63,7 +67,11 @@ func inventoryCommand(ctx context.Context, args []string, stdout, stderr io.Writ
 	if name == wire.CommandFacts {
 		machine.Update(ctx)
 	}
-	d := inventory.New(machine, slog.New(slog.DiscardHandler)).Collect(ctx, name)
+	v := inventory.New(machine, slog.New(slog.DiscardHandler))
+	if p := patcherOf(m, all, ""); p != nil {
+		v.SetUpdates(p)
+	}
+	d := v.Collect(ctx, name)
 	if d.Value != nil {
 		out := json.NewEncoder(stdout)
 		out.SetIndent("", "  ")
@@ -73,6 +81,16 @@ func inventoryCommand(ctx context.Context, args []string, stdout, stderr io.Writ
 	}
 	if d.Error != "" {
 		return errors.New(d.Error)
+	}
+	return nil
+}
+
+// patcherOf returns what patches and reboots a machine. It is nil for one that is confined or has simulated collections.
+func patcherOf(m *sys.Machine, all []resource.Collection, file string) agent.Patcher {
+	for _, c := range all {
+		if real, ok := c.(*packages.Collection); ok && !m.Confined() {
+			return updates.New(m, real, file)
+		}
 	}
 	return nil
 }

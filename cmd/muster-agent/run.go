@@ -255,6 +255,7 @@ func runAgent(ctx context.Context, f runFlags, binary *upgrade.Binary, service *
 		Log: log, State: state.Dir, Identity: id, Key: state.Key, Collections: collections,
 		Version: versionText(), CheckInterval: f.interval, StepTimeout: f.step,
 		Access: f.access, Proxy: f.proxy, Binary: binary, Guard: guard, Inventory: machine, Causes: cause.New(logs, causeTimeout),
+		Patcher: patcherOf(logs, collections, filepath.Join(state.Dir, "updates.json")),
 		Streams: f.streams(state, log),
 		Connected: func(up bool) {
 			service.Ready(serviceStatus(up, id))

@@ -11,9 +11,11 @@ import (
 
 	"github.com/muster-hq/muster/drivers"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/collection/patch"
 )
 
 // silenceLimit is how long a running machine may show no sign of life before the driver's guess at the cause is shown.
@@ -310,6 +312,10 @@ func (a *attempt) power(ctx context.Context) (result, error) {
 	answer, wanted := resultOf(m), orchestrate.StateAfter(a.w.Do)
 	switch limit := a.driver.Describe().StopWithin; {
 	case err != nil, answer.Final:
+	case answer.State == wanted && a.w.Do == model.ActionReboot && agents.AwaitsRestart(a.view, a.w.HostID, a.w.Begun):
+		if answer.Next = model.StepBoot; !a.w.Since.IsZero() && time.Since(a.w.Since) >= patch.DefaultTimeout {
+			answer.Error, answer.Final = fmt.Sprintf("reboot: the agent is not back after %s: see muster machine console", patch.DefaultTimeout), true
+		}
 	case answer.State == wanted:
 		a.cleanUpAfterStop(ctx, wanted)
 	case limit > 0 && !a.w.Since.IsZero() && time.Since(a.w.Since) >= limit:

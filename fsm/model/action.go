@@ -22,14 +22,17 @@ type HostAction struct {
 	Verb        string             `json:"verb,omitempty"`     // what to do with the service, package or machine
 	Release     string             `json:"release,omitempty"`  // version of the package
 	Environment string             `json:"environment,omitempty"`
-	Labels      map[string]*string `json:"labels,omitempty"`  // null removes one
-	For         string             `json:"for,omitempty"`     // length of a pause, of a waiver, or of the trial of a new agent
-	Reason      string             `json:"reason,omitempty"`  // for a pause or a waiver
-	Until       string             `json:"until,omitempty"`   // end of a waiver: a date or a time
-	Any         bool               `json:"any,omitempty"`     // the waiver covers every deviation
-	To          string             `json:"to,omitempty"`      // who should answer a question
-	Message     string             `json:"message,omitempty"` // of a question
-	Remind      string             `json:"remind,omitempty"`  // time between its reminders
+	Labels      map[string]*string `json:"labels,omitempty"`   // null removes one
+	For         string             `json:"for,omitempty"`      // length of a pause, of a waiver, of the trial of a new agent, or of a reboot
+	Reason      string             `json:"reason,omitempty"`   // for a pause or a waiver
+	Until       string             `json:"until,omitempty"`    // end of a waiver: a date or a time
+	Any         bool               `json:"any,omitempty"`      // the waiver covers every deviation
+	To          string             `json:"to,omitempty"`       // who should answer a question
+	Message     string             `json:"message,omitempty"`  // of a question
+	Remind      string             `json:"remind,omitempty"`   // time between its reminders
+	Security    bool               `json:"security,omitempty"` // patching installs only security updates
+	Reboot      string             `json:"reboot,omitempty"`   // after patching: never, if-needed or always
+	Restart     bool               `json:"restart,omitempty"`  // patching restarts stale services
 	HostCommand
 }
 

@@ -75,6 +75,9 @@ type Presence struct {
 	Copied  bool       `json:"copied,omitempty"`  // two machines run the agent, with the same keys
 	Problem string     `json:"problem,omitempty"` // why the agent cannot work, in its own words
 	Pause   AgentPause `json:"pause,omitzero"`
+
+	Started   time.Time `json:"started,omitzero"`   // of the agent's process, by the machine's clock
+	Restarted time.Time `json:"restarted,omitzero"` // when Started last changed
 }
 
 // Table names the table of presence.

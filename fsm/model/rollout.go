@@ -219,7 +219,28 @@ type RolloutHost struct {
 	Step        string       `json:"step,omitempty"` // the running or failed one
 	Error       string       `json:"error,omitempty"`
 	Reason      string       `json:"reason,omitempty"` // why it waits, or was skipped or cancelled
+
+	Packages []PackageChange `json:"packages,omitempty"` // that it was to upgrade, and their dependencies
+	Reboot   RebootOutcome   `json:"reboot,omitempty"`
 }
+
+// PackageChange has the versions of a package around the patching of a host.
+type PackageChange struct {
+	Name   string `json:"name"`
+	Before string `json:"before,omitempty"` // missing for a new dependency
+	After  string `json:"after"`            // the same as before if the installation failed
+}
+
+// RebootOutcome says whether a host was rebooted in its turn.
+type RebootOutcome string
+
+// The outcomes of a reboot.
+const (
+	RebootDone      RebootOutcome = "done"
+	RebootNotNeeded RebootOutcome = "not needed"
+	RebootPending   RebootOutcome = "pending" // it is needed, and was not requested, has not ended, or would have followed a failed installation
+	RebootFailed    RebootOutcome = "failed"
+)
 
 // RolloutError is an error that some hosts of a rollout share.
 type RolloutError struct {

@@ -48,10 +48,10 @@ type HostSummary struct {
 	Platform     string        `json:"platform,omitempty"`
 	Distribution string        `json:"distribution,omitempty"`
 	Power        InstanceState `json:"power,omitempty"`
-	Locked       bool          `json:"locked,omitempty"` // its machine cannot be destroyed
-	Applications []string      `json:"applications"`     // names of its applications
-	Labels       Labels        `json:"labels,omitempty"` // its own, and those of rules
-	Drift        int           `json:"drift"`            // number of compliance errors
+	Locked       bool          `json:"locked,omitempty"`  // its machine cannot be destroyed
+	Applications []string      `json:"applications"`      // names of its applications
+	Labels       Labels        `json:"labels,omitempty"`  // its own, and those of rules
+	Drift        int           `json:"drift"`             // number of compliance errors
 	Updates      *HostUpdates  `json:"updates,omitempty"` // missing without a machine
 	LastChange   *LastChange   `json:"lastChange,omitempty"`
 }

@@ -65,6 +65,8 @@ func ForVerb(verb string) (Permission, bool) {
 	switch verb {
 	case "apply", "act", "forget", "release", "upgrade":
 		return Changes, true
+	case "patch", "restart-stale", "reboot":
+		return Patch, true
 	}
 	return "", false
 }

@@ -34,7 +34,7 @@ type offer struct {
 }
 
 // Declared has the attributes of the packages that applications declare, by id.
-type Declared map[string]json.RawMessage
+type Declared = map[string]json.RawMessage
 
 // survey is the packages of a machine with their updates.
 type survey struct {

@@ -1,6 +1,8 @@
 package agents
 
 import (
+	"time"
+
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/notify"
 	"github.com/muster-hq/muster/fsm/state"
@@ -16,6 +18,7 @@ type Transition struct {
 	Copied  bool             // two machines run it with the same identity
 	Single  bool             // one machine runs it; if both are false, that is not known
 	Pause   model.AgentPause // known if Version is
+	Started time.Time        // of its process; known if Version is
 }
 
 // IsNew reports whether the transition differs from the stored presence.
@@ -24,7 +27,7 @@ func (t Transition) IsNew(p *model.Presence) bool {
 		return true
 	}
 	// Two copies may have different versions.
-	return t.Version != "" && !p.Copied && (p.Version != t.Version || p.Problem != t.Problem || p.Pause != t.Pause)
+	return t.Version != "" && !p.Copied && (p.Version != t.Version || p.Problem != t.Problem || p.Pause != t.Pause || !p.Started.Equal(t.Started))
 }
 
 // Copied reports whether two machines run an agent with the same identity. It must not get orders then, since only one of the
@@ -91,6 +94,9 @@ func RecordPresence(tx *state.Tx, ts []Transition) error {
 		p.Up = t.Up
 		if t.Version != "" {
 			p.Version = t.Version
+		}
+		if t.Version != "" && !p.Started.Equal(t.Started) {
+			p.Started, p.Restarted = t.Started, tx.Now()
 		}
 		if err := state.Put(tx, p); err != nil {
 			return err

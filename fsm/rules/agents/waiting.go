@@ -2,6 +2,7 @@ package agents
 
 import (
 	"fmt"
+	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
@@ -59,7 +60,13 @@ func ChangeWaits(r state.Reader, first, c *model.Change) string {
 		}
 	}
 	if why := HostWaits(r, c.HostID); why != "" {
+		var deadline time.Time
+		if sent {
+			deadline, _ = rebootDeadline(r, o)
+		}
 		switch {
+		case !deadline.IsZero():
+			why = "rebooting; " + why + "; it must be back by " + showTime(deadline)
 		case c.Cancelled:
 			why = "cancelled, but the agent does not know yet; " + why
 		case began:

@@ -152,6 +152,8 @@ func machineWaits(r state.Reader, i *model.InstanceRow) string {
 		return "the machine is there: its agent is to enrol with the machine's own token"
 	case w.Error != "":
 		return string(w.Do) + ": it is tried again at " + model.FormatTime(w.Next) + ": " + w.Error
+	case w.Step == model.StepBoot && w.Do == model.ActionReboot:
+		return "reboot: waiting for the machine and its agent to be back"
 	case w.Step == model.StepBoot:
 		return string(w.Do) + ": the driver was asked, and is looked after"
 	}

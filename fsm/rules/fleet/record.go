@@ -44,7 +44,7 @@ type record struct {
 	documents []*model.DocumentRow
 	facts     inventory.Facts
 	packages  *model.DocumentRow // nil until they are reported
-	reboot    string // the value of that key
+	reboot    string             // the value of that key
 	osFamily  string
 	addresses []string // the main one first
 	profile   profile

@@ -2,9 +2,11 @@ package lookup
 
 import (
 	"slices"
+	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/collection/patch"
 )
 
 // WithTasks returns a copy of a change with its tasks, which are stored in its catalogs.
@@ -43,6 +45,21 @@ func catalogTasks(r state.Reader, orgID string, catalog model.Catalog) []model.T
 		}
 		return *tasks
 	})
+}
+
+// RebootTimeout returns the time within which a machine must be back from the reboot that ends a change, or 0 if there is none.
+func RebootTimeout(r state.Reader, c *model.Change) time.Duration {
+	const maxTasks = 3 // of a change that patches; larger catalogs need not be read
+	if len(c.Catalogs) != 1 || c.Catalogs[0].Tasks > maxTasks {
+		return 0
+	}
+	for _, t := range catalogTasks(r, c.OrgID, c.Catalogs[0]) {
+		if t.Verb == patch.VerbReboot {
+			reboot, _ := patch.ParseReboot(t.Args) // the server has written them
+			return reboot.Timeout()
+		}
+	}
+	return 0
 }
 
 // RiskyTimeout returns the longest timeout of a change's risky tasks in seconds, or 0 if it has none.

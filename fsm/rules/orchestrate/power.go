@@ -22,7 +22,7 @@ func Power(tx *state.Tx, orgID, hostID string, do model.MachineAction, driver fu
 		return err
 	}
 	if !info.Power {
-		return model.Errorf(model.Conflict, "platform %q (%s) has no power actions: use the machine's own", p.Name, info.Name)
+		return model.Errorf(model.Conflict, "platform %q (%s) has no power actions: use muster host reboot, or the machine's own", p.Name, info.Name)
 	}
 	if slices.Contains(info.Lacks, do) {
 		return model.Errorf(model.Conflict, "platform %q (%s) does not have the action %s", p.Name, info.Name, do)
@@ -39,7 +39,7 @@ func Power(tx *state.Tx, orgID, hostID string, do model.MachineAction, driver fu
 		return model.Errorf(model.Conflict, "the machine of host %q is %s: to %s, it must be %s", h.Name, i.State, powerPhrase(do), joinStates(from))
 	}
 	w, hasWork := state.Get[model.MachineWork](tx, i.ID)
-	forcesShutdown := hasWork && w.Do == model.ActionStop && w.Step == model.StepBoot && do == model.ActionOff
+	forcesShutdown := hasWork && (w.Do == model.ActionStop || w.Do == model.ActionReboot) && w.Step == model.StepBoot && do == model.ActionOff
 	if err := checkIdle(tx, h, i); err != nil && !forcesShutdown {
 		return err
 	}
@@ -101,7 +101,7 @@ func drivenMachine(tx *state.Tx, orgID, hostID string, driver func(string) (Driv
 	w, hasWork := state.Get[model.MachineWork](tx, i.ID)
 	switch {
 	case !ok:
-		return nil, nil, nil, info, model.Errorf(model.Conflict, "the machine of host %q was not made by a platform: use the machine's own power actions", h.Name)
+		return nil, nil, nil, info, model.Errorf(model.Conflict, "the machine of host %q was not made by a platform: use muster host reboot, or the machine's own power actions", h.Name)
 	case i.Gone:
 		return nil, nil, nil, info, model.Errorf(model.Conflict, "host %q: %s", h.Name, DeletedOnPlatform)
 	case i.Provisioning && hasWork && w.Provisions():

@@ -13,6 +13,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/collection/patch"
 )
 
 // Machine describes the files that are rendered for a new machine: those of its platform and distribution.
@@ -110,6 +111,10 @@ func (o *HostPlan) Change(c *model.Change) model.PlanChange {
 			}
 		} else if t.Place != "" && doc.Error == "" {
 			doc.Diff, doc.Note = o.diff(t)
+		}
+		if t.Verb == patch.VerbUpgrade {
+			upgrades, _ := patch.ParseUpgrades(t.Args) // they are from a valid document
+			doc.Diff = patch.Format(upgrades)
 		}
 		doc.Drift = o.drift(t)
 		if doc.Error != "" && o.NewMachine {

@@ -45,6 +45,8 @@ type target struct {
 	host  *model.HostRow
 	undo  *model.HostAction
 
+	planned time.Time // when its rollout was created; zero without one
+
 	alone  bool // the request is for this host, not for a selection
 	result any  // see Do
 }
@@ -53,6 +55,9 @@ type target struct {
 // *model.Change, *model.WaiverRow or *model.QuestionRow of the action, or nil. The Change is nil if there was nothing to do.
 func (w World) Do(tx *state.Tx, h *model.HostRow, a model.HostAction) (any, error) {
 	def, err := ActionNamed(a.Action)
+	if err == nil && (a.Action == "patch" || a.Action == "reboot") { // their body may have any argument
+		_, err = describe(&a)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -71,7 +76,7 @@ func (w World) carryOut(tx *state.Tx, ro *model.RolloutRow, hostID string) (*mod
 	if err != nil {
 		return nil, skip("the host was deleted")
 	}
-	t := &target{HostAction: *ro.Action, tx: tx, world: w, host: h}
+	t := &target{HostAction: *ro.Action, tx: tx, world: w, host: h, planned: ro.Created}
 	if t.Action == actionRevert {
 		old, ok := state.Get[model.RolloutHostRow](tx, model.RolloutHostKey(model.RolloutKey(ro.OrgID, ro.Replaces), hostID))
 		if !ok || old.Undo == nil {

@@ -42,7 +42,7 @@ type Route struct {
 
 // Actions returns all actions.
 func Actions() []Action {
-	all := slices.Concat(editActions(), agentActions(), commandActions(), driftActions(), hostActions(), machineActions())
+	all := slices.Concat(editActions(), agentActions(), commandActions(), patchActions(), driftActions(), hostActions(), machineActions())
 	for i := range all {
 		all[i].addVerb()
 	}

@@ -232,7 +232,11 @@ func (v Viewer) Hosts(ro *model.RolloutRow, want model.RolloutState) []model.Rol
 
 func (v Viewer) hosts(s status, rows []*model.RolloutHostRow) (docs []model.RolloutHost) {
 	for _, row := range rows {
-		docs = append(docs, v.host(s, row))
+		doc := v.host(s, row)
+		if s.action.Name == "patch" || s.action.Name == "reboot" || s.Action == nil && len(s.rows) == 1 { // the routes for one host store no action
+			addPatching(v.State, &doc, row)
+		}
+		docs = append(docs, doc)
 	}
 	slices.SortFunc(docs, func(a, b model.RolloutHost) int {
 		return cmp.Or(cmp.Compare(a.Environment, b.Environment), cmp.Compare(a.Host, b.Host))

@@ -204,7 +204,7 @@ func describe(a *model.HostAction) (string, error) {
 		var value string
 		_ = json.Unmarshal(given[arg.Name], &value) // titles have only strings
 		switch {
-		case arg.Values != nil && !slices.Contains(arg.Values, value):
+		case arg.Values != nil && (arg.Required || given[arg.Name] != nil) && !slices.Contains(arg.Values, value):
 			return "", model.Errorf(model.Invalid, "%s is %.40q: give one of %s", arg.Name, value, strings.Join(arg.Values, ", "))
 		case arg.Required && given[arg.Name] == nil:
 			return "", model.Errorf(model.Invalid, "%s is missing: the action %s needs it", arg.Name, a.Action)
@@ -212,6 +212,9 @@ func describe(a *model.HostAction) (string, error) {
 		pairs = append(pairs, "{"+arg.Name+"}", value)
 	}
 	title := strings.NewReplacer(pairs...).Replace(def.title)
+	if a.Action == "patch" {
+		title = patchTitle(a)
+	}
 	if a.Resource != "" {
 		title += ": " + a.Resource
 	}
@@ -258,6 +261,9 @@ func validate(r state.Reader, orgID string, a *model.HostAction) error {
 		return model.Errorf(model.Invalid, "settings: an action takes no list of hosts and no sealed value: set it at a role or an environment")
 	case slices.ContainsFunc(a.Settings, func(s model.Setting) bool { return s.Link != "" }):
 		return model.Errorf(model.Invalid, "settings: links cannot be set on a selection: set them on the environment or a host group")
+	}
+	if _, err := rebootArguments(a); err != nil {
+		return err
 	}
 	origin := model.Origin{Application: a.Application}
 	if a.Resource != "" {

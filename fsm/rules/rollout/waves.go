@@ -240,7 +240,7 @@ func (s status) countByWaves(rows []*model.RolloutHostRow) map[string]int {
 // waitsFor returns why a host cannot work on the rollout now, or "".
 func (s status) waitsFor(r state.Reader, row *model.RolloutHostRow) string {
 	h, ok := state.Get[model.HostRow](r, row.HostID)
-	if !ok || s.action.noAgent && !row.Follows || !hasMachine(r, h.ID) || orchestrate.IsAgentless(r, h) {
+	if !ok || s.action.noAgent && !row.Follows || !hasMachine(r, h.ID) || orchestrate.IsAgentless(r, h) || isRebooting(r, row) {
 		return ""
 	}
 	switch {

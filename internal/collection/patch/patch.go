@@ -75,6 +75,21 @@ func ParseUpdates(data []byte) (u Updates, err error) {
 	return u, nil
 }
 
+// Collection is the collection of the steps that patch and reboot. It has no resources that could be watched.
+const Collection = "machine"
+
+// The verbs of these steps.
+const (
+	VerbUpgrade = "patch"         // its arguments are a list of Upgrade
+	VerbRestart = "restart-stale" // it has no arguments
+	VerbReboot  = "reboot"        // its arguments are a Reboot
+)
+
+// IsVerb reports whether a verb is one of these.
+func IsVerb(verb string) bool {
+	return verb == VerbUpgrade || verb == VerbRestart || verb == VerbReboot
+}
+
 // Upgrade takes a package from one version to another.
 type Upgrade struct {
 	Name   string `json:"name"`

@@ -341,6 +341,22 @@ func (g *Guest) Reboot(t testing.TB) {
 	case <-time.After(bootLimit):
 		t.Fatalf("the guest did not power off within %v\n%s", bootLimit, g.console())
 	}
+	g.Start(t)
+}
+
+// Down reports whether the guest has ended. It also ends when a program inside reboots it.
+func (g *Guest) Down() bool {
+	select {
+	case <-g.exited:
+		return true
+	default:
+		return false
+	}
+}
+
+// Start boots a guest again that is down. It gets another boot id.
+func (g *Guest) Start(t testing.TB) {
+	t.Helper()
 	g.pid, g.exited = 0, make(chan struct{})
 	if err := errors.Join(g.launch(), g.waitUntilBooted()); err != nil {
 		t.Fatalf("boot the guest again: %v\n%s", err, g.console())

@@ -57,6 +57,7 @@ func TestPackageManagers(t *testing.T) {
 				{"a broken repository does not matter", brokenRepository},
 				{"shared suite for packages", packageSuite},
 				{"shared suite for repositories", repositorySuite},
+				{"updates are listed and installed as planned", patching},
 			} {
 				if !t.Run(part.name, func(t *testing.T) { part.run(m.with(t)) }) {
 					return

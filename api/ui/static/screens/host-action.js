@@ -156,6 +156,8 @@ const actions = {
     fields: () => [{ name: "verb", label: "Action", options: powerVerbs }],
     words: ({ verb }) => ["machine", verb],
   },
+  patch: { verb: "Install updates", words: () => ["host", "patch"] },
+  reboot: { verb: "Reboot", on: "", words: () => ["host", "reboot"] },
   lock: { verb: "Lock", on: "", text: "A locked machine cannot be shut down or deleted.", words: () => ["machine", "lock"] },
   unlock: { verb: "Unlock", on: "", words: () => ["machine", "unlock"] },
   forget: {

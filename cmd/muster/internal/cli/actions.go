@@ -63,6 +63,8 @@ func readArguments(s *session, a *model.HostAction) (err error) {
 		a.Resource, err = reappliedFile(s)
 	case "reapply-drift":
 		a.Resource = strings.Join(s.args, "")
+	case "patch", "reboot":
+		readPatchArguments(s, a)
 	case "upgrade":
 		a.For = s.text("trial")
 	case "pause":
@@ -146,6 +148,11 @@ func (s *session) onSelection(action string, complete actionFunc) (err error) {
 	}
 	if req.Q, err = s.confirmedSelector(s.cmd.Name(), action == "destroy" || action == "delete"); err != nil {
 		return err
+	}
+	if action == "patch" {
+		if err := s.refreshUpdates(op.Params["org"], req.Q); err != nil {
+			return err
+		}
 	}
 	plan, err := s.planAction(op, req)
 	if err != nil {

@@ -71,7 +71,7 @@ func (n noun) extend(c *command) {
 	case "host":
 		c.alias = "hosts"
 		c.sub[slices.IndexFunc(c.sub, func(sub command) bool { return sub.name() == "show" })].send = showHost
-		c.sub = slices.Concat(c.sub, hostCommands(), hostActions(), fleetHostCommands(), pendingCommands())
+		c.sub = slices.Concat(c.sub, hostCommands(), hostActions(), patchCommands(), fleetHostCommands(), pendingCommands())
 	case "file":
 		c.in = []string{"plat", "dist"}
 		c.sub = append(c.sub, command{use: "upload FILE PATH", short: "Upload a file's template (- reads standard input)", route: "files.content.set", level: n.level, extra: 1, send: upload, waits: waitsForAll},

@@ -25,7 +25,7 @@ func helpGroups() map[string][]helpGroup {
 		},
 		"muster host": {
 			{"Look", "list show logs session timeline count trend render link orchestrations"},
-			{"Act", "install uninstall reapply run-handler pause resume service package"},
+			{"Act", "install uninstall reapply patch reboot run-handler pause resume service package"},
 			{"Pending machines", "accept reject"},
 			{"Describe", "create update edit clone label move delete application platform distribution role group"},
 		},

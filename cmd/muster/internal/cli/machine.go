@@ -88,9 +88,9 @@ func powerCommands() (all []command) {
 	}{
 		{"start", "Start the machine of a host", model.InstanceRunning}, {"pause", "Pause the machine of a host", model.InstancePaused},
 		{"resume", "Resume the paused machine of a host", model.InstanceRunning}, {"stop", "Shut down the machine of a host", model.InstanceStopped},
-		{"off", "Turn off the machine of a host, at once", model.InstanceStopped}, {"reboot", "Restart the machine of a host", model.InstanceRunning},
+		{"off", "Turn off the machine of a host, at once", model.InstanceStopped}, {"reboot", "Reboot the machine of a host through its platform; see also muster host reboot", model.InstanceRunning},
 	} {
-		all = append(all, command{use: power.verb + " HOST", short: power.short, route: powerRoute(power.verb), waits: waitsItself, waitHelp: "wait until it is done",
+		all = append(all, command{use: power.verb + " HOST", short: power.short, route: powerRoute(power.verb), waits: waitsItself, waitHelp: "wait until it is done", timeout: 20 * time.Minute,
 			send: onMachine(func(m machine) (bool, error) { return !m.working() && m.instance.State == power.state, m.failure() })})
 	}
 	return all

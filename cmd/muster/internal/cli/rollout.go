@@ -273,7 +273,14 @@ func listRolloutHosts(s *session) error {
 		return err
 	}
 	cols := columns("HOST", "host", "ENVIRONMENT", "environment", "STATE", "state", "WAVE", "wave", "REASON", "reason", "ERROR", "error")
-	return command{list: true, columns: cols}.print(s, op)
+	items, err := client.List[json.RawMessage](s.ctx, s.cl, op)
+	if err == nil {
+		items, cols, err = s.withPatching(items, cols)
+	}
+	if err != nil {
+		return err
+	}
+	return s.printList(items, cols)
 }
 
 func defaultWaves(s *session) error {

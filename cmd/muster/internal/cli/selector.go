@@ -220,6 +220,7 @@ func selectorTopic() *cobra.Command {
   address:10.1.0.0/16      an address, a pattern or a network
   agent:offline            online, offline, none; agent.version<1.4
   drift:site.conf          a resource that has drifted; drift:* is any
+  updates:security         security, any, none, unknown; reboot:required
   label.tier:web           label:tier is any value
   setting.port:8443        the effective value for an application of the host; never a secret
   fact.os:debian           fact.cpus>=8

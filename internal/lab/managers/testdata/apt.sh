@@ -42,3 +42,18 @@ add_extra() {
 	echo "deb [trusted=yes] file:$repo ./" >/etc/apt/sources.list.d/extra.list
 	apt-get update
 }
+
+add_updates() {
+	mkdir "$repo-security"
+	cp "$repo/$1_$2_all.deb" "$repo-security"
+	rm -rf /etc/apt/sources.list.d/*
+	for dir in "$repo" "$repo-security"; do
+		cd "$dir"
+		apt-ftparchive packages . >Packages
+		apt-ftparchive -o "APT::FTPArchive::Release::Suite=${dir##*/}" release . >/tmp/Release
+		cp /tmp/Release .
+		echo "deb [trusted=yes] copy:$dir ./" >>/etc/apt/sources.list.d/updates.list
+	done
+}
+
+hold() { apt-mark hold "$1"; }

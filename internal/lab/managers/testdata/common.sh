@@ -7,6 +7,8 @@
 #   listing   prints the installed packages as NAME VERSION
 #   add_broken  adds a repository by hand
 #   add_extra   adds $repo as "extra", which is used only on request (apt, dnf, zypper)
+#   add_updates NAME VERSION  makes $repo the only repository, with a security update (apt, dnf, zypper)
+#   hold        holds a package as a person would (apt, dnf, zypper)
 set -e
 repo=/srv/repo
 

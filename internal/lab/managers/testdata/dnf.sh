@@ -16,3 +16,11 @@ add_extra() {
 	publish
 	printf '%s\n' '[extra]' name=extra "baseurl=file://$repo" enabled=0 >/etc/yum.repos.d/extra.repo
 }
+
+add_updates() {
+	publish_advisory "$@"
+	rm -f /etc/yum.repos.d/*
+	printf '%s\n' '[updates]' name=updates "baseurl=file://$repo" >/etc/yum.repos.d/updates.repo
+}
+
+hold() { printf '[main]\nexclude=%s\n' "$1" >/etc/dnf/dnf.conf; }

@@ -26,3 +26,18 @@ publish() {
 }
 
 listing() { rpm -qa --qf '%{NAME} %{VERSION}\n' | sed /gpg-pubkey/d; }
+
+# publish_advisory NAME VERSION publishes $repo with a security advisory for a package.
+publish_advisory() {
+	publish
+	cat >/tmp/updateinfo.xml <<-END
+		<?xml version="1.0" encoding="UTF-8"?>
+		<updates><update from="test@example.com" status="stable" type="security" version="1">
+		<id>TEST-1</id><title>test</title><severity>Important</severity><issued date="2026-01-01 00:00:00"/><description>test</description>
+		<pkglist><collection><package name="$1" epoch="0" version="$2" release="1" arch="noarch"><filename>$1-$2-1.noarch.rpm</filename></package></collection></pkglist>
+		</update></updates>
+	END
+	modifyrepo_c --mdtype=updateinfo /tmp/updateinfo.xml "$repo/repodata"
+	gpg --yes -u right@example.com --armor --detach-sign "$repo"/repodata/repomd.xml
+	rpm --import /srv/right/key.asc
+}

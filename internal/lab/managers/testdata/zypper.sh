@@ -14,3 +14,11 @@ add_extra() {
 	zypper -n addrepo --priority 200 "$repo" extra
 	zypper -n refresh extra
 }
+
+add_updates() {
+	publish_advisory "$@"
+	rm -f /etc/zypp/repos.d/*
+	zypper -n addrepo "$repo" updates
+}
+
+hold() { zypper -n addlock "$1"; }

@@ -1,0 +1,207 @@
+package agent
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/muster-hq/muster/agent/journal"
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/collection/patch"
+)
+
+// Patcher patches and reboots the whole machine. Package updates implements it.
+type Patcher interface {
+	// SetDeclared sets the source of the attributes of the packages that applications declare, by id.
+	SetDeclared(func() map[string]json.RawMessage)
+	// Read returns the inventory document updates.
+	Read(ctx context.Context, refresh bool) patch.Updates
+	// Upgrade installs updates. It calls begin before it changes anything, and returns the versions also after an error.
+	Upgrade(ctx context.Context, wanted []patch.Upgrade, begin func(expected []patch.Upgrade) error) ([]patch.Upgrade, error)
+	// RestartStale restarts the services that run deleted code, and returns them.
+	RestartStale(ctx context.Context) ([]string, error)
+	// RebootReasons returns why the machine needs a reboot.
+	RebootReasons() []string
+	// Reboot begins an orderly reboot.
+	Reboot(ctx context.Context) error
+	// WaitForBoot returns when the machine has started its services.
+	WaitForBoot(ctx context.Context)
+}
+
+// shutdownGrace is how long the agent waits for its stop after the program that reboots has failed: the shutdown may have killed that.
+const shutdownGrace = 10 * time.Second
+
+func isPatchStep(s wire.Step) bool { return patch.IsVerb(string(s.Verb)) }
+
+func (a *Agent) setPatcher(p Patcher) {
+	if a.patcher = p; p == nil {
+		return
+	}
+	p.SetDeclared(a.declaredPackages)
+	if a.inventory != nil {
+		a.inventory.SetUpdates(p)
+	}
+}
+
+func (a *Agent) declaredPackages() map[string]json.RawMessage {
+	declared := map[string]json.RawMessage{}
+	for _, id := range a.store.list("packages") {
+		declared[id] = a.store.want("packages", id)
+	}
+	return declared
+}
+
+// missedReboot reports whether an order with a reboot is so old that the orchestrator may have gone on to the next hosts.
+func (ex *execution) missedReboot() bool {
+	return slices.ContainsFunc(ex.steps, func(s step) bool {
+		if s.Verb != patch.VerbReboot {
+			return false
+		}
+		reboot, err := patch.ParseReboot(s.Args)
+		return err == nil && ex.a.clock.now().Sub(ex.order.Issued) > max(reboot.Timeout(), time.Minute)
+	})
+}
+
+// patchOutcome runs a step that installs updates, restarts stale services or reboots.
+func (ex *execution) patchOutcome(ctx context.Context, s step, begun *journal.Begun, r *wire.StepResult) error {
+	switch {
+	case ex.a.patcher == nil:
+		fail(r, errors.New("this agent is confined to a directory or simulated, so it neither patches nor reboots the real machine"))
+		return nil
+	case s.Verb == patch.VerbReboot:
+		return ex.reboot(ctx, s, begun, r)
+	case s.Verb == patch.VerbUpgrade:
+		return ex.installUpdates(ctx, s, begun, r)
+	}
+	var restarted []string
+	err := caller{log: ex.a.log, limit: ex.a.stepTimeout}.guard(ctx, "restart", func(ctx context.Context) (err error) {
+		restarted, err = ex.a.patcher.RestartStale(ctx)
+		return err
+	})
+	if r.Changed = len(restarted) > 0; r.Changed {
+		r.Output = asJSON(resource.Output{Stdout: "restarted " + strings.Join(restarted, ", ")}, r)
+	}
+	if err != nil {
+		fail(r, err)
+	}
+	return nil
+}
+
+// installUpdates is repeated after a crash. The note then has the versions from before the first attempt.
+func (ex *execution) installUpdates(ctx context.Context, s step, begun *journal.Begun, r *wire.StepResult) error {
+	wanted, err := patch.ParseUpgrades(s.Args)
+	if err != nil {
+		fail(r, err)
+		return nil
+	}
+	var first, done []patch.Upgrade
+	if begun != nil {
+		_ = json.Unmarshal(begun.Note, &first) // without it, only the report is incomplete
+	}
+	var unjournaled error
+	err = caller{log: ex.a.log, limit: ex.a.stepTimeout}.guard(ctx, "patch", func(limited context.Context) (err error) {
+		done, err = ex.a.patcher.Upgrade(limited, wanted, func(expected []patch.Upgrade) error {
+			if begun == nil {
+				unjournaled = ex.begin(ctx, s, expected)
+			}
+			return unjournaled
+		})
+		return err
+	})
+	if unjournaled != nil {
+		return unjournaled
+	}
+	done = withFirstAttempt(done, first, err == nil)
+	r.Changed = slices.ContainsFunc(done, func(u patch.Upgrade) bool { return u.Before != u.After })
+	// The orchestrator keeps only the beginning and the end of a long output, and takes the other lines from the plan.
+	planned := func(u patch.Upgrade) bool { return slices.Contains(wanted, u) }
+	text := patch.Format(slices.DeleteFunc(slices.Clone(done), planned)) + patch.Format(slices.DeleteFunc(done, func(u patch.Upgrade) bool { return !planned(u) }))
+	if reasons := ex.a.patcher.RebootReasons(); len(reasons) > 0 {
+		pending := patch.RebootPending + strings.Join(reasons, "; ")
+		if text += pending + "\n"; err != nil {
+			err = fmt.Errorf("%w; the machine was not rebooted, and %s", err, pending)
+		}
+	}
+	if r.Output = asJSON(resource.Output{Stdout: text}, r); err != nil {
+		fail(r, err)
+	}
+	return nil
+}
+
+// withFirstAttempt adds what an interrupted attempt was about to change to the outcome of its repetition.
+func withFirstAttempt(done, first []patch.Upgrade, succeeded bool) []patch.Upgrade {
+	for _, u := range first {
+		if i := slices.IndexFunc(done, func(d patch.Upgrade) bool { return d.Name == u.Name }); i >= 0 {
+			done[i].Before = u.Before
+		} else if succeeded {
+			done = append(done, u)
+		}
+	}
+	return done
+}
+
+// rebootNote is journaled before a reboot.
+type rebootNote struct {
+	Boot   string        `json:"boot"`   // id
+	Uptime time.Duration `json:"uptime"` // at which the reboot was requested
+	Why    string        `json:"why,omitempty"`
+}
+
+// reboot asks for a reboot once. The agent that runs in another boot ends the step.
+func (ex *execution) reboot(ctx context.Context, s step, begun *journal.Begun, r *wire.StepResult) error {
+	a := ex.a
+	args, err := patch.ParseReboot(s.Args)
+	var note rebootNote
+	switch {
+	case err != nil:
+	case begun != nil:
+		err = json.Unmarshal(begun.Note, &note)
+	default:
+		if note.Why = strings.Join(a.patcher.RebootReasons(), "; "); args.IfNeeded && note.Why == "" {
+			r.Output = asJSON(resource.Output{Stdout: "no reboot is needed"}, r)
+			return nil
+		}
+		if err = ex.requestReboot(ctx, s, &note); errors.Is(err, errStopping) || errors.Is(err, journal.ErrBroken) {
+			return err
+		}
+	}
+	switch boot, uptime := a.clock.boot(); {
+	case err != nil:
+		fail(r, fmt.Errorf("the machine was not rebooted: %w", err))
+	case boot != note.Boot:
+		if a.patcher.WaitForBoot(ctx); ctx.Err() != nil {
+			return errStopping
+		}
+		r.Changed, r.Output = true, asJSON(resource.Output{Stdout: strings.TrimSuffix("rebooted: "+note.Why, ": ")}, r)
+	case !sleep(ctx, note.Uptime+args.Timeout()-uptime):
+		return errStopping
+	default:
+		fail(r, fmt.Errorf("the machine did not go down within %s, and the reboot is not repeated: look for what blocks its shutdown", args.Timeout()))
+	}
+	return nil
+}
+
+// requestReboot journals the id of this boot, and asks for a reboot.
+func (ex *execution) requestReboot(ctx context.Context, s step, note *rebootNote) error {
+	a := ex.a
+	if s.num > 0 && !sleep(ctx, 2*progressInterval) { // the earlier steps are reported, in case the machine stays down
+		return errStopping
+	}
+	if note.Boot, note.Uptime = a.clock.boot(); note.Boot == "" {
+		return errors.New("its kernel has no boot id, so the agent could not tell when it is back")
+	}
+	if err := ex.begin(ctx, s, note); err != nil {
+		return err
+	}
+	a.log.Info("rebooting the machine", "order", ex.order.ID, "change", ex.order.ChangeNum)
+	err := a.patcher.Reboot(ctx)
+	if err != nil && !sleep(ctx, shutdownGrace) {
+		return errStopping
+	}
+	return err
+}

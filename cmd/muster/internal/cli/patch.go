@@ -1,0 +1,156 @@
+package cli
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/collection/patch"
+)
+
+const patchHelp = `Install the pending updates of hosts with apt, dnf or zypper. The hosts first refresh their package index, also for --dry-run.
+The plan then fixes each version, so the last wave gets what the first one got. Nothing is removed or downgraded. Packages that
+are held or phased, or whose version an application states, are left alone.
+
+A host that reboots has its turn until it is back. After a failed installation it is not rebooted.
+muster rollout hosts -o csv lists the versions before and after.`
+
+const rebootHelp = `Ask the agent for an orderly reboot. A host has its turn until its agent is back and its services are started, so the next
+wave waits for it. A reboot is never repeated.
+
+Use this command for a machine that works. For one whose agent does not answer, muster machine reboot goes through the platform.`
+
+// refreshWait is how long a command waits for hosts to refresh their package index.
+const refreshWait = 5 * time.Minute
+
+// patchCommands returns the subcommands of host that install updates and reboot.
+func patchCommands() []command {
+	return []command{
+		{use: "patch HOST", short: "Install updates, and restart services or reboot", long: patchHelp, route: "hosts.patch", waits: waitsForHost, timeout: 4 * time.Hour,
+			example: "  muster host patch web1 --dry-run\n  muster host patch -q env:prod --security --reboot if-needed --canary web1 --batch 10% --wait",
+			flags: func(f *pflag.FlagSet) {
+				f.Bool("security", false, "only security updates")
+				f.String("reboot", "never", "`WHEN` to reboot: never, if-needed or always")
+				f.Bool("restart", false, "restart the services that run replaced programs or libraries")
+				rebootTimeoutFlag(f)
+			},
+			request: func(s *session, op *client.Op) error {
+				a := model.HostAction{Action: "patch"}
+				readPatchArguments(s, &a)
+				op.Body = a
+				return s.refreshUpdates(op.Params["org"], model.Term("env", op.Params["env"])+" "+model.Term("name", op.Params["host"]))
+			}},
+		{use: "reboot HOST", short: "Reboot through the agent, and wait for the host to be back", long: rebootHelp, route: "hosts.reboot", waits: waitsForHost, timeout: 4 * time.Hour,
+			example: "  muster host reboot web1 --wait\n  muster host reboot -q reboot:required --batch 1 --wait", flags: rebootTimeoutFlag,
+			request: func(s *session, op *client.Op) error {
+				a := model.HostAction{Action: "reboot"}
+				readPatchArguments(s, &a)
+				op.Body = a
+				return nil
+			}},
+	}
+}
+
+func rebootTimeoutFlag(f *pflag.FlagSet) {
+	f.Duration("reboot-timeout", patch.DefaultTimeout, "a host fails if it is not back from its reboot within this time")
+}
+
+func readPatchArguments(s *session, a *model.HostAction) {
+	if s.cmd.Flags().Changed("reboot-timeout") {
+		a.For = s.text("reboot-timeout")
+	}
+	if a.Action == "patch" {
+		a.Security, a.Reboot, a.Restart = s.on("security"), s.text("reboot"), s.on("restart")
+	}
+}
+
+// refreshUpdates makes the connected hosts of a selector fetch their package index, and waits for them. The plan names those that have failed.
+func (s *session) refreshUpdates(org, q string) error {
+	cl := s.cl.Direct()
+	var run spec.Run
+	err := cl.Call(s.ctx, client.Op{Name: "inventory.runs.create", Params: map[string]string{"org": org}, Body: spec.RunRequest{Command: model.DocumentUpdates, Q: q}}, &run)
+	if code := model.CodeOf(err); code == model.Invalid || code == model.Forbidden || code == model.NotFound {
+		return nil // the request for the plan has the better error
+	} else if err != nil {
+		return fmt.Errorf("refresh the package indexes: %w", err)
+	}
+	ctx, cancel := context.WithTimeout(s.ctx, refreshWait)
+	defer cancel()
+	status := newStatusLine(s.cmd.ErrOrStderr())
+	var last spec.RunProgress
+	err = cl.FollowRun(ctx, org, run.ID, false, func(p spec.RunProgress) (bool, error) {
+		last = p
+		status.set(fmt.Sprintf("refreshing the package index: %d of %d hosts", p.Answered, p.Hosts))
+		return p.State == model.RunOpen && p.Answered+p.Offline < p.Hosts, nil
+	})
+	if status.clear(); err != nil && !errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		return fmt.Errorf("refresh the package indexes: %w", err)
+	}
+	var stale []string
+	for _, h := range last.Waiting {
+		stale = append(stale, h.Environment+"/"+h.Host)
+	}
+	if len(stale) > 0 {
+		s.note("offline or slow, so the plan uses what they last reported: %s", someHosts(stale))
+	}
+	return nil
+}
+
+// listUpdates prints the pending updates, and names the hosts whose list may be incomplete.
+func listUpdates(s *session, op client.Op) error {
+	cols := columns("HOST", "host", "ENVIRONMENT", "environment", "PACKAGE", "package", "VERSION", "version", "OFFERED", "offered", "SECURITY", "security", "HELD", "held")
+	if err := (command{list: true, columns: cols}).print(s, op); err != nil {
+		return err
+	}
+	unknown, err := s.selectedHosts(bothSelectors(op.Query.Get("q"), "updates:unknown"))
+	var names []string
+	for _, h := range unknown.Items {
+		names = append(names, h.Environment+"/"+h.Name)
+	}
+	if len(names) > 0 {
+		s.note("the updates of these hosts are unknown: %s; muster inventory run updates -q updates:unknown refreshes them, or says why not", someHosts(names))
+	}
+	return err
+}
+
+// withPatching adds the versions and the reboot to the columns of a rollout's hosts, if any has them. CSV has all versions of a host in
+// one cell; a table has their number.
+func (s *session) withPatching(items []json.RawMessage, cols []model.Column) ([]json.RawMessage, []model.Column, error) {
+	flat, patched := make([]json.RawMessage, len(items)), false
+	for i, item := range items {
+		var h struct {
+			model.RolloutHost
+			Before, After string
+			Upgraded      int
+		}
+		if err := json.Unmarshal(item, &h.RolloutHost); err != nil {
+			return nil, nil, fmt.Errorf("read a host of the rollout: %w", err)
+		}
+		var before, after []string
+		for _, p := range h.Packages {
+			if after = append(after, p.Name+"="+p.After); p.Before != "" {
+				before = append(before, p.Name+"="+p.Before)
+			}
+			if p.Before != p.After {
+				h.Upgraded++
+			}
+		}
+		h.Before, h.After = strings.Join(before, " "), strings.Join(after, " ")
+		flat[i], patched = model.ToJSON(h), patched || h.Reboot != "" || h.After != ""
+	}
+	switch {
+	case !patched || !s.tabular() && s.form != "csv":
+		return items, cols, nil
+	case s.form == "csv":
+		return flat, append(cols, columns("BEFORE", "Before", "AFTER", "After", "REBOOT", "reboot")...), nil
+	}
+	return flat, append(cols, columns("UPGRADED", "Upgraded", "REBOOT", "reboot")...), nil
+}

@@ -1,0 +1,93 @@
+package orchestrate
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/inventory"
+	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/allow"
+	"github.com/muster-hq/muster/internal/collection/patch"
+)
+
+// Patching says how a host is patched.
+type Patching struct {
+	Planned  time.Time     // the host gets the versions that it had reported then
+	Security bool          // only security updates
+	Restart  bool          // restart stale services
+	Reboot   *patch.Reboot // nil: never
+}
+
+// Patch queues the updates of a host. It returns nil if there is nothing to do. Error: Conflict (the host has no agent, its updates are
+// unknown, its machine does not allow patching, or is locked against the reboot).
+func Patch(tx *state.Tx, h *model.HostRow, p Patching) (*model.Change, error) {
+	if err := checkPatchable(tx, h, p.Reboot != nil); err != nil {
+		return nil, err
+	}
+	updates := inventory.UpdatesAt(tx.Untracked(), h.ID, p.Planned)
+	if updates.Error != "" {
+		return nil, model.Errorf(model.Conflict, "its updates are unknown: %s; correct that, and patch again", updates.Error)
+	}
+	var upgrades []patch.Upgrade
+	for _, u := range updates.Packages {
+		if u.Held == "" && (u.Security || !p.Security) {
+			upgrades = append(upgrades, patch.Upgrade{Name: u.Name, Before: u.Installed, After: u.Offered})
+		}
+	}
+	// The tasks have one resource, so that any later patching resolves a failure.
+	const resource = "updates"
+	d := plan.Draft{Description: "Install updates"}
+	if p.Security {
+		d.Description = "Install security updates"
+	}
+	add := func(t model.Task) {
+		t.OrderNum = len(d.Tasks)
+		d.Tasks = append(d.Tasks, t)
+	}
+	if n := len(upgrades); n == 1 {
+		add(patchTask("Upgrade 1 package", resource, patch.VerbUpgrade, upgrades))
+	} else if n > 1 {
+		add(patchTask(fmt.Sprintf("Upgrade %d packages", n), resource, patch.VerbUpgrade, upgrades))
+	}
+	if p.Restart {
+		add(patchTask("Restart stale services", resource, patch.VerbRestart, struct{}{}))
+	}
+	if p.Reboot != nil {
+		add(rebootTask(resource, *p.Reboot))
+	}
+	return QueueChange(tx, h.ID, d)
+}
+
+// Reboot queues a reboot by the agent. Error: Conflict (the host has no agent, or its machine is locked or does not allow it).
+func Reboot(tx *state.Tx, h *model.HostRow, r patch.Reboot) (*model.Change, error) {
+	if err := checkPatchable(tx, h, true); err != nil {
+		return nil, err
+	}
+	return QueueChange(tx, h.ID, plan.Draft{Description: "Reboot", Tasks: []model.Task{rebootTask("boot", r)}})
+}
+
+func checkPatchable(tx *state.Tx, h *model.HostRow, reboots bool) error {
+	if err := checkHasAgent(tx, h); err != nil {
+		return err
+	}
+	if err := inventory.Allowed(tx.Untracked(), h.ID).Check(allow.Patch); err != nil {
+		return model.Errorf(model.Conflict, "%v", err)
+	}
+	if i, ok := state.Get[model.InstanceRow](tx, h.ID); ok && reboots {
+		return i.Lock.CheckUnlocked("the instance")
+	}
+	return nil
+}
+
+func patchTask(description, resource, verb string, args any) model.Task {
+	return model.Task{Description: description, Status: model.TaskPending, Collection: patch.Collection, Resource: resource, Verb: verb, Args: model.ToJSON(args)}
+}
+
+func rebootTask(resource string, r patch.Reboot) model.Task {
+	if r.IfNeeded {
+		return patchTask("Reboot if needed", resource, patch.VerbReboot, r)
+	}
+	return patchTask("Reboot", resource, patch.VerbReboot, r)
+}

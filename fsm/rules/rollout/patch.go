@@ -1,0 +1,143 @@
+package rollout
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/collection/patch"
+)
+
+// The values of the argument reboot.
+const (
+	rebootNever    = "never"
+	rebootIfNeeded = "if-needed"
+	rebootAlways   = "always"
+)
+
+// patchActions returns the actions that install updates and reboot.
+func patchActions() []Action {
+	timeout := optional("for", "time within which a host must be back from its reboot, up to 2h; 15m by default")
+	reboot := optional("reboot", "when to reboot; never by default")
+	reboot.Values = []string{rebootNever, rebootIfNeeded, rebootAlways}
+	return []Action{{
+		ActionDefinition: operate("patch", "Install updates", typed(model.ArgumentBoolean, optional("security", "only security updates")), reboot,
+			typed(model.ArgumentBoolean, optional("restart", "restart the services that run replaced programs or libraries")), timeout),
+		Routes: []Route{{Name: "hosts.patch", Body: true}},
+		title:  "Install updates", run: (*target).patch, machine: true,
+	}, {
+		ActionDefinition: operate("reboot", "Reboot through the agent", timeout),
+		Routes:           []Route{{Name: "hosts.reboot", Body: true}},
+		title:            "Reboot", run: (*target).reboot, machine: true,
+	}}
+}
+
+// patchTitle returns the title of the action patch.
+func patchTitle(a *model.HostAction) string {
+	title := "Install updates"
+	if a.Security {
+		title = "Install security updates"
+	}
+	if a.Restart {
+		title += ", restart stale services"
+	}
+	return title + map[string]string{rebootIfNeeded: ", reboot if needed", rebootAlways: ", reboot"}[a.Reboot]
+}
+
+// rebootArguments returns the arguments of an action's reboot, or nil if it has none. Error: Invalid.
+func rebootArguments(a *model.HostAction) (*patch.Reboot, error) {
+	if a.Action != "patch" && a.Action != "reboot" {
+		return nil, nil
+	}
+	timeout, err := time.ParseDuration(cmp.Or(a.For, patch.DefaultTimeout.String()))
+	never := a.Action == "patch" && cmp.Or(a.Reboot, rebootNever) == rebootNever
+	switch {
+	case never && a.For != "":
+		return nil, model.Errorf(model.Invalid, "a time for the reboot is given, but reboot is never: give if-needed or always")
+	case never:
+		return nil, nil
+	case err != nil || timeout < patch.MinTimeout || timeout > patch.MaxTimeout:
+		return nil, model.Errorf(model.Invalid, "the time for the reboot is %.40q: give one from 1s to 2h", a.For)
+	case a.Restart && a.Reboot == rebootAlways:
+		return nil, model.Errorf(model.Invalid, "a reboot restarts all services: leave out restart, or reboot only if-needed")
+	}
+	return &patch.Reboot{IfNeeded: a.Reboot == rebootIfNeeded, Seconds: int(timeout.Seconds())}, nil
+}
+
+func (t *target) patch() error {
+	reboot, err := rebootArguments(&t.HostAction)
+	if err != nil {
+		return err
+	}
+	c, err := orchestrate.Patch(t.tx, t.host, orchestrate.Patching{Planned: cmp.Or(t.planned, t.tx.Now()), Security: t.Security, Restart: t.Restart, Reboot: reboot})
+	if err == nil && c == nil && !t.alone {
+		return skip("it has no such updates, or they are held")
+	}
+	return t.queued(c, err)
+}
+
+func (t *target) reboot() error {
+	reboot, err := rebootArguments(&t.HostAction)
+	if err != nil {
+		return err
+	}
+	return t.queued(orchestrate.Reboot(t.tx, t.host, *reboot))
+}
+
+// isRebooting reports whether a host's agent has got a change of its rollout that reboots. That it is offline is then expected.
+func isRebooting(r state.Reader, row *model.RolloutHostRow) bool {
+	if row.State != model.RolloutRunning {
+		return false
+	}
+	first := agents.FirstOpen(r, row.HostID)
+	return first != nil && first.Rollout == row.Rollout && !unsent(first) && lookup.RebootTimeout(r, first) > 0
+}
+
+// addPatching adds to the document of a host the versions and the reboot of its changes. Both are in its inventory, so they are no secrets.
+func addPatching(r state.Reader, doc *model.RolloutHost, row *model.RolloutHostRow) {
+	versions := map[string]patch.Upgrade{}
+	for _, c := range agents.ChangesOf(r, row) {
+		for _, t := range lookup.WithTasks(r, c).Tasks {
+			if t.Verb == patch.VerbReboot {
+				doc.Reboot = cmp.Or(rebootOutcome(&t), doc.Reboot)
+			}
+			if t.Verb != patch.VerbUpgrade {
+				continue
+			}
+			var planned []patch.Upgrade
+			if t.Status == model.TaskOK { // a long output lacks some of the lines that equal the plan
+				planned, _ = patch.ParseUpgrades(t.Args) // the agent has accepted them
+				doc.Reboot = model.RebootNotNeeded
+			}
+			for _, u := range append(planned, patch.ParseOutput(t.Output)...) {
+				versions[u.Name] = u
+			}
+			if strings.Contains(t.Output, patch.RebootPending) {
+				doc.Reboot = model.RebootPending
+			}
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(versions)) {
+		doc.Packages = append(doc.Packages, model.PackageChange(versions[name]))
+	}
+}
+
+// rebootOutcome returns "" for a task that has not ended or was skipped.
+func rebootOutcome(t *model.Task) model.RebootOutcome {
+	switch {
+	case t.Status == model.TaskOK && t.Changed:
+		return model.RebootDone
+	case t.Status == model.TaskOK:
+		return model.RebootNotNeeded
+	case t.Status == model.TaskError && (t.Reported || strings.HasPrefix(t.Error, agents.ExpiredPrefix)):
+		return model.RebootFailed
+	}
+	return ""
+}
