@@ -333,6 +333,7 @@ type testAgent struct {
 	services  *FakeCollection
 	disk      journal.Disk
 	access    Access
+	patcher   Patcher
 	log       *slog.Logger
 	agent     *Agent
 	publisher *FakePublisher
@@ -374,7 +375,7 @@ func (s *testAgent) start() {
 func (s *testAgent) tryStart() error {
 	a, err := Open(Options{
 		State: s.dir, Identity: s.id, Key: s.key, Collections: []resource.Collection{s.files, s.services},
-		Version: "test", Log: s.log, Disk: s.disk, CheckInterval: s.interval, boot: s.boot, Access: s.access,
+		Version: "test", Log: s.log, Disk: s.disk, CheckInterval: s.interval, boot: s.boot, Access: s.access, Patcher: s.patcher,
 	})
 	if err != nil {
 		return err

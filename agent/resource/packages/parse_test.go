@@ -45,6 +45,7 @@ func FuzzParse(f *testing.F) {
 				t.Errorf("a removed package provides %v", s.provides)
 			}
 		}
+		parseOffers(text, parseSources(text))
 		parseRPMs(text)
 		parseDnfList(text, "x")
 		parseDnfTransaction(text)

@@ -175,7 +175,7 @@ func hostLines(lines map[string]string, file string) {
 		"host.applications.services.enable": "service enable h a s", "host.applications.services.disable": "service disable h a s",
 		"host.applications.packages.install": "package install h a p", "host.applications.packages.update": "package update h a p",
 		"host.timeline.show": "timeline h", "hosts.pause": "pause h", "hosts.resume": "resume h", "host.orchestrations.list": "orchestrations h",
-		"host.compliance.rebuild": "reapply h",
+		"host.compliance.rebuild": "reapply h", "hosts.patch": "patch h", "hosts.reboot": "reboot h",
 	} {
 		lines[row] = "muster host " + line + " -E e"
 	}

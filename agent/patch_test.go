@@ -1,0 +1,123 @@
+package agent
+
+import (
+	"context"
+	"encoding/json"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/allow"
+	"github.com/muster-hq/muster/internal/collection/patch"
+)
+
+// FakePatcher counts what it is asked to do.
+type FakePatcher struct {
+	upgrades, reboots, boots atomic.Int32
+}
+
+func (*FakePatcher) SetDeclared(func() map[string]json.RawMessage)  {}
+func (*FakePatcher) Read(context.Context, bool) patch.Updates       { return patch.Updates{} }
+func (*FakePatcher) RestartStale(context.Context) ([]string, error) { return nil, nil }
+func (*FakePatcher) RebootReasons() []string                        { return nil }
+func (*FakePatcher) WaitForBoot(context.Context)                    {}
+
+func (p *FakePatcher) Upgrade(context.Context, []patch.Upgrade, func([]patch.Upgrade) error) ([]patch.Upgrade, error) {
+	p.upgrades.Add(1)
+	return nil, nil
+}
+
+func (p *FakePatcher) Reboot(context.Context) error {
+	p.reboots.Add(1)
+	return nil
+}
+
+func patchStep(verb wire.Verb, args string) wire.Step {
+	return wire.Step{Collection: patch.Collection, Resource: "updates", Verb: verb, Args: json.RawMessage(args)}
+}
+
+// withFakePatcher runs f in virtual time, with an agent that allows only patching.
+func withFakePatcher(t *testing.T, f func(s *testAgent, p *FakePatcher)) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s, p, began := newTestAgent(t), &FakePatcher{}, time.Now()
+		s.patcher, s.access.Allow = p, allow.List{allow.Patch}
+		s.boot = func() (string, time.Duration) { return string('a' + p.boots.Load()), time.Since(began) }
+		s.start()
+		f(s, p)
+	})
+}
+
+func pass(d time.Duration) {
+	<-time.After(d)
+	synctest.Wait()
+}
+
+func TestFakeRebootEndsOnlyInAnotherBootAndIsNotRepeated(t *testing.T) {
+	withFakePatcher(t, func(s *testAgent, p *FakePatcher) {
+		o := s.order(1, patchStep(patch.VerbUpgrade, `[]`), patchStep(patch.VerbReboot, `{"seconds":900}`))
+		s.send(o)
+		pass(time.Minute)
+		s.stop()
+		s.start()
+		s.send(o)
+		if pass(time.Minute); s.agent.Counts().Orders != 1 {
+			s.t.Fatal("a restart of the agent has ended the reboot")
+		}
+		s.stop()
+		p.boots.Add(1)
+		s.start()
+		if r := s.outcome(o.ID)[1]; r.Status != wire.StatusOK || !r.Changed || p.reboots.Load() != 1 || p.upgrades.Load() != 1 {
+			s.t.Errorf("%+v after %d reboots and %d upgrades", r, p.reboots.Load(), p.upgrades.Load())
+		}
+	})
+}
+
+func TestFakeRebootFailsIfMachineStaysUpOrOrderIsLate(t *testing.T) {
+	withFakePatcher(t, func(s *testAgent, p *FakePatcher) {
+		first, late := s.order(1, patchStep(patch.VerbReboot, `{"seconds":900}`)), s.order(2, patchStep(patch.VerbReboot, `{"seconds":600}`))
+		s.send(first)
+		s.send(late)
+		pass(901 * time.Second)
+		for id, want := range map[string]string{first.ID: "did not go down within 15m", late.ID: "expired"} {
+			if r := s.outcome(id)[0]; !strings.Contains(r.Error, want) || p.reboots.Load() != 1 {
+				s.t.Errorf("%s: %+v after %d reboots", id, r, p.reboots.Load())
+			}
+		}
+	})
+}
+
+func TestFakePatcherGetsNothingButValidUpgrades(t *testing.T) {
+	withFakePatcher(t, func(s *testAgent, p *FakePatcher) {
+		risky, onFile := patchStep(patch.VerbUpgrade, `[]`), patchStep(patch.VerbUpgrade, `[]`)
+		risky.Risky, onFile.Collection = &wire.Risky{Timeout: 1, Check: []string{"id"}}, "files"
+		steps := []wire.Step{risky, onFile, patchStep(patch.VerbReboot, `{"seconds":-1}`)}
+		for _, pair := range [][2]string{{"-oDPkg::Pre-Invoke::=id", "2"}, {"./x.deb", "2"}, {"x-", "2"}, {"x*", "2"}, {"x", "2 y"}, {"x", "2/sid"}, {"x", ""}} {
+			steps = append(steps, patchStep(patch.VerbUpgrade, `[{"name":"`+pair[0]+`","before":"1","after":"`+pair[1]+`"}]`))
+		}
+		for i, step := range steps {
+			o := s.order(i+1, step)
+			s.send(o)
+			if r := s.outcome(o.ID)[0]; r.Status != wire.StatusError || p.upgrades.Load()+p.reboots.Load() > 0 {
+				s.t.Errorf("%s: %+v", step.Args, r)
+			}
+		}
+	})
+}
+
+func TestRebootIsRefusedWithoutPermissionOrWholeMachine(t *testing.T) {
+	t.Parallel()
+	for want, allowed := range map[string]allow.List{"does not allow patch": {allow.Changes}, "confined to a directory": nil} {
+		s := newTestAgent(t)
+		s.access.Allow = allowed
+		s.start()
+		o := s.order(1, patchStep(patch.VerbReboot, `{"seconds":900}`))
+		s.send(o)
+		if r := s.outcome(o.ID)[0]; !strings.Contains(r.Error, want) {
+			t.Errorf("%+v lacks %q", r, want)
+		}
+	}
+}

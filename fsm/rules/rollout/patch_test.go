@@ -1,0 +1,74 @@
+package rollout_test
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/inventory"
+	"github.com/muster-hq/muster/fsm/rules/rollout"
+	"github.com/muster-hq/muster/fsm/rules/rulestest"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// offer reports that a host has a security update of tls, another update, and a held one.
+func offer(s *rulestest.Site, host, version string) {
+	s.Do(func(tx *state.Tx) error {
+		return inventory.Put(tx, s.HostRow(s.IDs[host]), model.DocumentUpdates, fmt.Appendf(nil, `{"refreshed": %q, "packages": [
+			{"name": "db", "installed": "1", "offered": "2", "security": true, "held": "hold"}, {"name": "editor", "installed": "1", "offered": "2"},
+			{"name": "tls", "installed": "1", "offered": %q, "security": true}]}`, tx.Now().Format(time.RFC3339), version))
+	})
+}
+
+func TestLaterWavesGetTheVersionsOfThePlan(t *testing.T) {
+	t.Parallel()
+	s := rulestest.NewSite(t, 3)
+	offer(s, "h00", "2")
+	offer(s, "h01", "2")
+	id := s.Act(waves{Batch: "1"}, `"action": "patch", "security": true, "reboot": "always"`)
+	s.Advance(time.Second)
+	offer(s, "h01", "3")
+	offer(s, "h02", "3")
+	s.Expect(id, "failed", counts{Succeeded: 2, Failed: 1})
+	hosts := s.Viewer().Hosts(s.Rollout(id), "")
+	s.ExpectJSON(hosts[1], `"packages":[{"name":"tls","before":"1","after":"2"}],"reboot":"done"`)
+	s.ExpectJSON(hosts[2], "its updates are unknown")
+}
+
+func TestOldIndexMakesUpdatesUnknown(t *testing.T) {
+	t.Parallel()
+	s := rulestest.NewSite(t, 1)
+	offer(s, "h00", "2")
+	for _, want := range []string{`{"state":"security","pending":2,"security":1}`, `"state":"unknown"`} {
+		s.Advance(47 * time.Hour)
+		s.SetOnline("h00", true)
+		s.Must(inventory.MarkOldUpdates(t.Context(), s.DB, s.DB.Local()))
+		got, _ := inventory.CountUpdates(s.DB.Local(), s.IDs["h00"])
+		s.ExpectJSON(got, want)
+	}
+	id := s.Act(waves{}, `"action": "patch"`)
+	s.Expect(id, "failed", counts{Failed: 1})
+	s.ExpectJSON(s.Viewer().Hosts(s.Rollout(id), ""), "older than 3 days")
+}
+
+func TestHostThatStaysDownStopsTheNextWave(t *testing.T) {
+	t.Parallel()
+	s := rulestest.NewSite(t, 2)
+	id := s.Act(waves{Batch: "1"}, `"action": "reboot"`)
+	s.Lead()
+	order := s.Order(s.IDs["h00"], "reboot")
+	s.SetOnline("h00", false)
+	expire := func(tx *state.Tx) error { return agents.ExpireReboot(tx, order.ID) }
+	s.Advance(14 * time.Minute)
+	s.Do(expire)
+	control(s, control(s, id, rollout.VerbPause), rollout.VerbResume) // that accepts unreachable hosts, but not those that reboot
+	s.Expect(id, "running", counts{Running: 1, Pending: 1})
+	s.ExpectJSON(s.Viewer().Progress(s.Rollout(id)), "rebooting; agent offline")
+
+	s.Advance(2 * time.Minute)
+	s.Do(expire)
+	s.Expect(id, "stopped", counts{Failed: 1, Pending: 1})
+	s.ExpectJSON(s.Viewer().Hosts(s.Rollout(id), model.RolloutFailed), "not back from its reboot within 15m", `"reboot":"failed"`)
+}
