@@ -120,14 +120,14 @@ func (c *call) actionResponse(tx *state.Tx, at scope, action string, result any)
 }
 
 func (c *call) world() rollout.World {
-	return rollout.World{Driver: c.srv.cfg.Machines.Driver, AgentBinary: c.srv.cfg.AgentBinary}
+	return rollout.World{May: ActorMay, Driver: c.srv.cfg.Machines.Driver, AgentBinary: c.srv.cfg.AgentBinary}
 }
 
 // runAction begins an action on a selection, if the caller may do it on each of its hosts.
 func runAction(c *call, tx *state.Tx, at scope, req model.ActionRequest) (any, error) {
-	for _, name := range []string{"waves", "batch", "max_failures", "maxFailures", "canary"} {
+	for _, name := range []string{"waves", "batch", "max_failures", "maxFailures", "canary", "check", "soak"} {
 		if model.Sends(c.body, name) { // ignoring it would reach all hosts at once
-			return nil, model.Errorf(model.Invalid, "%s: give batch, max_failures and canary as parameters of the URL, not in the body", name)
+			return nil, model.Errorf(model.Invalid, "%s: give batch, max_failures, canary, check and soak as parameters of the URL, not in the body", name)
 		}
 	}
 	view := tx.Before()
@@ -153,6 +153,9 @@ func runAction(c *call, tx *state.Tx, at scope, req model.ActionRequest) (any, e
 func (c *call) startAction(tx *state.Tx, at scope, req model.ActionRequest, hosts []*model.HostRow) (any, error) {
 	view := tx.Before()
 	waves, err := c.waves(view, at)
+	if err == nil {
+		err = c.mayCheck(view, at, waves, hosts)
+	}
 	if err != nil {
 		return nil, err
 	}

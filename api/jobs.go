@@ -40,14 +40,17 @@ func scopeOfActor(r state.Reader, m model.JobActor, orgID string) (at scope, ok 
 	return at, at.grants.any
 }
 
+// ActorMay reports whether a user or key has a right at a host now, for work that outlasts its request.
+func ActorMay(r state.Reader, m model.JobActor, h *model.HostRow, right model.Right) bool {
+	at, ok := scopeOfActor(r, m, h.OrgID)
+	return ok && at.grants.role(h.EnvID(), h.ID).May(needOf(right))
+}
+
 // JobWorld returns the world in which jobs run with the rights that their actors have in the API.
 func JobWorld(actions rollout.World, hosts *fleet.Index) jobs.World {
 	return jobs.World{
 		Actions: actions,
-		May: func(r state.Reader, m model.JobActor, h *model.HostRow, right model.Right) bool {
-			at, ok := scopeOfActor(r, m, h.OrgID)
-			return ok && at.grants.role(h.EnvID(), h.ID).May(needOf(right))
-		},
+		May:     ActorMay,
 		Select:  func(tx *state.Tx, req jobs.Request) (jobs.Selection, error) { return selectForJob(tx, hosts, req) },
 		Compare: compareActors,
 	}

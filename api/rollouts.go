@@ -56,17 +56,22 @@ func (c *call) rollouts(r state.Reader, at scope) rollout.Viewer {
 	}
 }
 
-// waves reads the parameters batch, max_failures and canary. Error: Invalid.
+// waves reads the parameters batch, max_failures, canary, check and soak. Error: Invalid.
 func (c *call) waves(r state.Reader, at scope) (w model.Waves, err error) {
 	if c.query.Has("max-failures") || c.query.Has("maxFailures") {
 		return w, model.Errorf(model.Invalid, "the limit of failed hosts is the parameter max_failures; nothing was done")
 	}
-	for _, name := range []string{"batch", "max_failures", "canary"} {
+	for _, name := range []string{"batch", "max_failures", "canary", "check", "soak"} {
 		if n := len(c.query[name]); n > 1 {
 			return w, model.Errorf(model.Invalid, "%s is given %d times: give it once; nothing was done", name, n)
 		}
 	}
-	w.Batch = c.query.Get("batch")
+	w.Batch, w.Check, w.Soak = c.query.Get("batch"), c.query.Get("check"), c.query.Get("soak")
+	if c.query.Has("check") && w.Check == "" {
+		return w, model.Errorf(model.Invalid, "check is empty: give a shell command, or leave the parameter out; nothing was done")
+	} else if w.Check != "" {
+		w.Author = c.caller.jobActor()
+	}
 	if text := c.query.Get("max_failures"); text != "" {
 		n, err := strconv.Atoi(text)
 		if err != nil || n < 0 {
@@ -82,6 +87,21 @@ func (c *call) waves(r state.Reader, at scope) (w model.Waves, err error) {
 		w.Canary = h.ID
 	}
 	return w, w.Validate()
+}
+
+// mayCheck returns Forbidden if the check of a request cannot run on one of the hosts.
+func (c *call) mayCheck(r state.Reader, at scope, w model.Waves, hosts []*model.HostRow) error {
+	if w.Check == "" {
+		return nil
+	}
+	for _, h := range hosts {
+		if err := c.world().MayCheck(r, w.Author, h); err != nil && at.mayRead(h) {
+			return model.Errorf(model.Forbidden, "the check cannot run on host %q, so nothing was done: %s", h.Name, err)
+		} else if err != nil {
+			return model.Errorf(model.Forbidden, "the check cannot run, so nothing was done: the write also changes a host that you may not see")
+		}
+	}
+	return nil
 }
 
 // findHost returns the host with an id, a name, or a name like ENVIRONMENT/HOST, among those that the caller may read. Error: Invalid.
@@ -117,6 +137,17 @@ func (c *call) beginRollout(tx *state.Tx, at scope) error {
 	waves, err := c.waves(tx.Before(), at)
 	if err != nil {
 		return err
+	}
+	if waves.Check != "" {
+		var hosts []*model.HostRow
+		for _, change := range orchestrate.OwnChanges(tx) {
+			if h, ok := state.Get[model.HostRow](tx.Untracked(), change.HostID); ok {
+				hosts = append(hosts, h)
+			}
+		}
+		if err := c.mayCheck(tx.Untracked(), at, waves, hosts); err != nil {
+			return err
+		}
 	}
 	ro := orchestrate.NewRollout(tx, at.org.ID)
 	if c.adoption != nil {
@@ -265,6 +296,9 @@ func (c *call) rolloutID() string {
 func (c *call) setRolloutHeader(id string) {
 	if id != "" {
 		c.header.Set(spec.HeaderRollout, id)
+	}
+	if id == "" && (c.query.Has("check") || c.query.Has("soak")) {
+		c.header.Add(spec.HeaderWarning, "this write began no rollout, so nothing is checked")
 	}
 	if c.rollout != nil && c.rollout.InWaves() {
 		c.header.Set(spec.HeaderBatch, c.rollout.Waves.Batch)

@@ -45,7 +45,7 @@ type Config struct {
 	RetryFor time.Duration
 	// DryRun makes all writes dry runs. They return a *PlanError with the plan.
 	DryRun bool
-	// Waves has the parameters batch, max_failures and canary for all writes.
+	// Waves has the parameters batch, max_failures, canary, check and soak for all writes.
 	Waves url.Values
 	// Warn gets the warnings of a write. It may be nil, and may be called concurrently.
 	Warn func(warnings []string)

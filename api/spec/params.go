@@ -114,7 +114,9 @@ func waveParams(more ...Param) []Param {
 	return append(more,
 		param[string]("batch", "Reach the hosts in waves of this size: a number, or a percentage such as 25%."),
 		param[int]("max_failures", "Stop the rollout when this many hosts have failed."),
-		param[string]("canary", "Host that gets the change first, and alone."))
+		param[string]("canary", "Host that gets the change first, and alone."),
+		param[string]("check", "Shell command that must succeed on each host after its work. It is repeated for up to 5 minutes."),
+		param[string]("soak", "Watch each host for this long after its check, such as 10m, and check it again."))
 }
 
 func secretParams(more ...Param) []Param {

@@ -47,6 +47,8 @@ type Job struct {
 	Batch       string                     `json:"batch,omitempty"`       // size of the waves
 	MaxFailures int                        `json:"maxFailures,omitempty"` // its rollout stops when this many hosts have failed
 	Canary      string                     `json:"canary,omitempty"`      // HOST or ENVIRONMENT/HOST
+	Check       string                     `json:"check,omitempty"`       // shell command that must succeed on each host
+	Soak        string                     `json:"soak,omitempty"`        // how long each host is watched after that
 
 	// Results. Not in the contract.
 	Next        string       `json:"nextRun,omitempty" readonly:"true"`     // when it runs next
@@ -74,6 +76,8 @@ func (j *Job) UnmarshalJSON(data []byte) error {
 	keepIf(j.Batch != "", "batch", `""`)
 	keepIf(j.MaxFailures != 0, "maxFailures", "0")
 	keepIf(j.Canary != "", "canary", `""`)
+	keepIf(j.Check != "", "check", `""`)
+	keepIf(j.Soak != "", "soak", `""`)
 	return nil
 }
 
@@ -158,7 +162,7 @@ func (j *Job) Validate() error {
 func (j *Job) validateSelection(c *checker) {
 	if j.Query == "" {
 		if len(j.Arguments) > 0 || j.Waves() != (Waves{}) {
-			c.fail("q is missing: arguments, batch, maxFailures and canary are for a job with a selector")
+			c.fail("q is missing: arguments, batch, maxFailures, canary, check and soak are for a job with a selector")
 		}
 		return
 	}
@@ -172,14 +176,14 @@ func (j *Job) validateSelection(c *checker) {
 	known := fieldsOf(nil, reflect.ValueOf(j).Elem())
 	for _, name := range slices.Sorted(maps.Keys(j.fields)) {
 		if !slices.ContainsFunc(known, func(f field) bool { return f.name == name }) {
-			c.fail("a job with a selector has no field %.40q: it takes action, arguments, q, batch, maxFailures and canary", name)
+			c.fail("a job with a selector has no field %.40q: it takes action, arguments, q, batch, maxFailures, canary, check and soak", name)
 		}
 	}
 }
 
 // Waves returns how the job reaches its hosts. The canary is a name.
 func (j *Job) Waves() Waves {
-	return Waves{Batch: j.Batch, MaxFailures: j.MaxFailures, Canary: j.Canary}
+	return Waves{Batch: j.Batch, MaxFailures: j.MaxFailures, Canary: j.Canary, Check: j.Check, Soak: j.Soak}
 }
 
 // JobTarget is the target in a job's input.

@@ -46,6 +46,9 @@ type RolloutRow struct {
 	Edit     *Edit     `json:"edit,omitempty"`     // nil if the write is no edit that can be reverted
 	Site     string    `json:"site,omitempty"`     // whose writes it carries; each host then has one change
 
+	// CheckedBy is the author of Waves.Check, which runs with their rights.
+	CheckedBy JobActor `json:"checkedBy,omitzero"`
+
 	// Environments has the waves of environments that have their own, by id. Their hosts do not count for Waves.
 	Environments map[string]Waves `json:"environments,omitempty"`
 
@@ -152,6 +155,10 @@ type RolloutHostRow struct {
 	Undo    *HostAction  `json:"undo,omitempty"`   // reverts the rollout's action on this host
 	Awaits  string       `json:"awaits,omitempty"` // name of the execution for which its turn waits
 
+	// Only if the rollout has a check or a soak, after the work of the host.
+	Check    CheckState `json:"check,omitempty"`
+	SoakEnds time.Time  `json:"soakEnds,omitzero"` // zero before the soak
+
 	// Only in the rollout of an action.
 	Idle     bool   `json:"idle,omitempty"`     // it had nothing to do when it was listed, so a share of hosts does not count it
 	Linked   bool   `json:"linked,omitempty"`   // it was not selected, but its settings link to a selected host
@@ -219,6 +226,7 @@ type RolloutHost struct {
 	Step        string       `json:"step,omitempty"` // the running or failed one
 	Error       string       `json:"error,omitempty"`
 	Reason      string       `json:"reason,omitempty"` // why it waits, or was skipped or cancelled
+	Check       CheckState   `json:"check,omitempty"`  // of the rollout's check and soak
 
 	Packages []PackageChange `json:"packages,omitempty"` // that it was to upgrade, and their dependencies
 	Reboot   RebootOutcome   `json:"reboot,omitempty"`

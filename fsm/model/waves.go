@@ -5,6 +5,9 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"time"
+	"unicode"
+	"unicode/utf8"
 )
 
 // BatchAll is the batch that contains every host.
@@ -15,10 +18,49 @@ type Waves struct {
 	Batch       string `json:"batch,omitempty"`       // hosts in one wave: "5", "10%" or BatchAll
 	MaxFailures int    `json:"maxFailures,omitempty"` // no wave begins once so many hosts have failed
 	Canary      string `json:"canary,omitempty"`      // the host that goes first: its id in rows, ENVIRONMENT/HOST in documents
+	Check       string `json:"check,omitempty"`       // shell command that must succeed on each host after its work
+	Soak        string `json:"soak,omitempty"`        // how long each host is watched after that, like "10m"; then it is checked again
+
+	// Author is who asks for Check in a request. The rollout keeps it as CheckedBy.
+	Author JobActor `json:"-"`
 }
 
-// Validate returns Invalid if the batch or the number of failures is impossible.
+// Limits of Waves.
+const (
+	maxCheck = 1024 // bytes
+	maxSoak  = 24 * time.Hour
+)
+
+// CheckState says how far a host is with the check and the soak of its rollout.
+type CheckState string
+
+// The states of a check.
+const (
+	CheckDue     CheckState = "due"
+	CheckRunning CheckState = "running"
+	CheckSoaking CheckState = "soaking"
+	CheckPassed  CheckState = "passed"
+	CheckFailed  CheckState = "failed"
+	CheckSkipped CheckState = "skipped" // the host has no machine with an agent
+)
+
+// Verifies reports whether the turn of a host goes on after its work.
+func (w Waves) Verifies() bool { return w.Check != "" || w.Soak != "" }
+
+// SoakTime returns Soak, or 0 if it is missing or invalid.
+func (w Waves) SoakTime() time.Duration {
+	d, _ := time.ParseDuration(w.Soak)
+	return d
+}
+
+// Validate returns Invalid if a field is impossible.
 func (w Waves) Validate() error {
+	if d := w.SoakTime(); w.Soak != "" && (d < time.Second || d > maxSoak || len(w.Soak) > 20) {
+		return Errorf(Invalid, "soak is %.40q: give a duration from 1s to 24h, like 10m", w.Soak)
+	}
+	if w.Check != "" && (strings.TrimSpace(w.Check) == "" || len(w.Check) > maxCheck || strings.ContainsFunc(w.Check, unicode.IsControl) || !utf8.ValidString(w.Check)) {
+		return Errorf(Invalid, "check: give a shell command of one line and at most %d bytes, like curl -fsS localhost/health", maxCheck)
+	}
 	if w.MaxFailures < 0 {
 		return Errorf(Invalid, "max failures is %d: give the number of failed hosts at which the rollout stops", w.MaxFailures)
 	}
@@ -68,6 +110,9 @@ func (w Waves) Stricter(other Waves, hosts int) Waves {
 		w.Batch = other.Batch
 	}
 	w.MaxFailures, w.Canary = min(w.MaxFailures, other.MaxFailures), cmp.Or(w.Canary, other.Canary)
+	if w.Check = cmp.Or(w.Check, other.Check); other.SoakTime() > w.SoakTime() {
+		w.Soak = other.Soak
+	}
 	return w
 }
 
@@ -79,6 +124,12 @@ func (w Waves) String() string {
 	}
 	if w.Canary != "" {
 		text = "first " + w.Canary + ", then " + text
+	}
+	if w.Check != "" {
+		text += ", check " + ShellWord(w.Check)
+	}
+	if w.Soak != "" {
+		text += ", soak " + w.Soak
 	}
 	return text
 }

@@ -149,6 +149,7 @@ func recordWithdrawn(tx *state.Tx, c *model.Change) error {
 		if h, ok := state.Get[model.HostRow](tx.Untracked(), c.HostID); ok {
 			w.Waves = ro.WavesIn(h.EnvID())
 		}
+		w.Waves.Check, w.Waves.Soak = "", "" // the host may keep this for long, and a check needs its author
 		if app, err := lookup.ByName[model.ApplicationRow](tx.Untracked(), c.OrgID, lookup.WithTasks(tx, c).Tasks[0].Origin.Application); err == nil {
 			w.AppID = app.ID
 		}

@@ -2,6 +2,7 @@ package agents
 
 import (
 	"slices"
+	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -102,8 +103,14 @@ func settle(tx *state.Tx, row *model.RolloutHostRow, result model.RolloutState, 
 	return EndRolloutHost(tx, row, result, reason)
 }
 
-// EndRolloutHost stores the result of a host in a rollout.
+// EndRolloutHost stores the result of a host in a rollout. A host that has done its work keeps running until the rollout's check has passed.
 func EndRolloutHost(tx *state.Tx, row *model.RolloutHostRow, result model.RolloutState, reason string) error {
+	if result == model.RolloutSucceeded && row.State == model.RolloutRunning && row.Check != model.CheckPassed && row.Check != model.CheckSkipped {
+		if ro, ok := state.Get[model.RolloutRow](tx.Untracked(), row.Rollout); ok && ro.Waves.Verifies() {
+			row.Check, row.SoakEnds = model.CheckDue, time.Time{}
+			return state.Put(tx, row)
+		}
+	}
 	row.State, row.Reason, row.Ended = result, Truncate(reason, maxReason), tx.Now()
 	if result == model.RolloutFailed {
 		if ro, ok := state.Get[model.RolloutRow](tx, row.Rollout); ok {

@@ -95,7 +95,7 @@ func onlyDisables(was, is model.Job) bool {
 // sameWork reports whether two jobs do the same on the same hosts.
 func sameWork(a, b *model.Job) bool {
 	work := func(j *model.Job) []byte {
-		return model.ToJSON([]any{j.Action, j.Arguments, j.Input, j.Query, j.Canary})
+		return model.ToJSON([]any{j.Action, j.Arguments, j.Input, j.Query, j.Canary, j.Check})
 	}
 	return bytes.Equal(work(a), work(b))
 }
@@ -138,7 +138,7 @@ func (w World) runOnSelection(tx *state.Tx, j *model.JobRow, actor model.JobActo
 	}
 	waves = model.Waves{
 		Batch: cmp.Or(waves.Batch, j.Document.Batch), MaxFailures: cmp.Or(waves.MaxFailures, j.Document.MaxFailures),
-		Canary: cmp.Or(waves.Canary, selected.CanaryID),
+		Canary: cmp.Or(waves.Canary, selected.CanaryID), Check: cmp.Or(waves.Check, j.Document.Check), Soak: cmp.Or(waves.Soak, j.Document.Soak), Author: actor,
 	}
 	ro, found, err := w.Actions.Start(tx, j.OrgID, model.ActionRequest{HostAction: req.Action, Q: req.Q}, selected.Hosts, waves)
 	found.Waves.Canary = req.Canary

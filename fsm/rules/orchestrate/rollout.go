@@ -43,9 +43,17 @@ func SetWaves(r state.Reader, ro *model.RolloutRow, w model.Waves, several bool)
 	if !proven && w.Batch != model.BatchAll {
 		w.Canary = cmp.Or(w.Canary, defaults.Canary)
 	}
+	if w.Check != "" {
+		ro.CheckedBy = w.Author
+	} else if !ro.Reverts && defaults.Check != "" { // the check of an edit need not hold before it
+		w.Check, ro.CheckedBy = defaults.Check, old.CheckedBy
+	}
+	if w.Author = (model.JobActor{}); !ro.Reverts {
+		w.Soak = cmp.Or(w.Soak, defaults.Soak)
+	}
 	w.Batch, w.MaxFailures = cmp.Or(w.Batch, defaults.Batch), cmp.Or(w.MaxFailures, defaults.MaxFailures)
 	// The changes of a site are held until all are planned, so that each host gets one.
-	if w = completeWaves(w); w.Batch != model.BatchAll || w.Canary != "" || len(ro.Environments) > 0 || ro.Site != "" && ro.LastPlan != "" {
+	if w = completeWaves(w); w.Batch != model.BatchAll || w.Canary != "" || w.Verifies() || len(ro.Environments) > 0 || ro.Site != "" && ro.LastPlan != "" {
 		ro.Waves, ro.Active = w, true
 	}
 }
@@ -74,6 +82,9 @@ func environmentWaves(r state.Reader, orgID string) map[string]model.Waves {
 func checkDefaultWaves(w model.Waves) error {
 	if w.Canary != "" {
 		return model.Errorf(model.Invalid, "waves: a canary cannot be the default, since no host is part of every write: name it with the write")
+	}
+	if w.Verifies() {
+		return model.Errorf(model.Invalid, "waves: a check or a soak cannot be the default, since none fits every write: give it with the write")
 	}
 	return w.Validate()
 }

@@ -304,12 +304,19 @@ func withdrawnIn(r state.Reader, c *model.Change) []model.Withdrawn {
 // slowDown makes a rollout keep the limits of another in each environment, and records the rollouts whose edits it carries.
 func slowDown(r state.Reader, ro, other *model.RolloutRow, hosts int, carried ...string) {
 	if other.InWaves() {
+		limits := other.Waves
+		if ro.Reverts { // as in SetWaves
+			limits.Check, limits.Soak = "", ""
+		}
+		if ro.Waves.Check == "" && limits.Check != "" {
+			ro.CheckedBy = other.CheckedBy
+		}
 		own := map[string]model.Waves{}
 		for _, id := range slices.AppendSeq(slices.Collect(maps.Keys(ro.Environments)), maps.Keys(other.Environments)) {
 			there := min(hosts, len(state.Keys[model.HostRow](r, model.ObjectsOf(id))))
 			own[id] = ro.WavesIn(id).Stricter(other.WavesIn(id), there)
 		}
-		ro.Waves, ro.Environments, ro.Active = ro.Waves.Stricter(other.Waves, hosts), own, true
+		ro.Waves, ro.Environments, ro.Active = ro.Waves.Stricter(limits, hosts), own, true
 	}
 	ro.Carries = union(ro.Carries, carried)
 }

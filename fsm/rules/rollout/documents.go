@@ -248,7 +248,7 @@ func (v Viewer) host(s status, row *model.RolloutHostRow) model.RolloutHost {
 	envID, name := v.placeOf(row)
 	doc := model.RolloutHost{
 		UUID: row.HostID, Environment: environmentName(v.State, envID), Host: name, State: v.shownState(s, row), Wave: row.Wave,
-		Started: model.FormatTime(row.Started), Ended: model.FormatTime(row.Ended), Changes: append([]int{}, row.Changes...),
+		Started: model.FormatTime(row.Started), Ended: model.FormatTime(row.Ended), Changes: append([]int{}, row.Changes...), Check: row.Check,
 	}
 	switch e, awaits := agents.ExecutionOf(v.State, row, row.Awaits); {
 	case awaits && row.State == model.RolloutRunning:
@@ -257,6 +257,8 @@ func (v Viewer) host(s status, row *model.RolloutHostRow) model.RolloutHost {
 		doc.Reason = "the rollout is " + string(s.Halt)
 	case s.stateOf(row) == model.RolloutPending:
 		doc.Reason = cmp.Or(s.waitsFor(v.State, row), "its turn has not come")
+	case row.State == model.RolloutRunning && checkWaits(row) != "":
+		doc.Reason = checkWaits(row)
 	case row.State == model.RolloutRunning:
 		if c, _ := v.findStep(&doc, row, model.TaskPending); c != nil {
 			doc.Reason = agents.ChangeWaits(v.State, agents.FirstOpen(v.State, row.HostID), c)

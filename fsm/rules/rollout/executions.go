@@ -94,16 +94,6 @@ func executionDone(r state.Reader, row *model.RolloutHostRow) bool {
 	return ok && e.Done && row.State == model.RolloutRunning
 }
 
-// afterExecution continues the turn of a host whose execution has ended without ending the turn.
-func (w World) afterExecution(tx *state.Tx, _ *model.RolloutRow, row *model.RolloutHostRow) error {
-	done, ok := agents.ExecutionOf(tx, row, row.Awaits)
-	if !ok {
-		return nil
-	}
-	row.Awaits = ""
-	return agents.EndRolloutHost(tx, row, agents.ExecutionState(done), done.Failure)
-}
-
 // unclaimed returns the execution with which a host's turn is to begin, if the agent has not begun it.
 func unclaimed(r state.Reader, row *model.RolloutHostRow) (*model.ExecutionRow, bool) {
 	e, ok := agents.ExecutionOf(r, row, row.Awaits)

@@ -14,7 +14,11 @@ import (
 
 // release begins the turn of a host: it lets its held changes go, repeats its failed ones, or carries the action out.
 func (w World) release(tx *state.Tx, ro *model.RolloutRow, decided *model.RolloutHostRow) error {
-	if actionOf(ro).executes() {
+	if decided.State == model.RolloutFailed && decided.Check == model.CheckFailed { // its work is done
+		decided.State, decided.Wave, decided.Reason, decided.Ended = model.RolloutRunning, ro.Wave, "", time.Time{}
+		return agents.EndRolloutHost(tx, decided, model.RolloutSucceeded, "")
+	}
+	if decided.Check = ""; actionOf(ro).executes() {
 		return w.execute(tx, ro, decided)
 	}
 	if err := orchestrate.CatchUp(tx, decided.HostID); err != nil { // a later write may take the turn over
@@ -24,6 +28,7 @@ func (w World) release(tx *state.Tx, ro *model.RolloutRow, decided *model.Rollou
 	if !ok || row.State != decided.State {
 		return nil
 	}
+	row.Check = ""
 	held := slices.DeleteFunc(agents.ChangesOf(tx, row), func(c *model.Change) bool { return !unsent(c) })
 	var err error
 	planned := *ro
@@ -176,7 +181,7 @@ func failForService(tx *state.Tx, _ *model.RolloutRow, row *model.RolloutHostRow
 // driverDone reports whether a host is running without changes, and the driver no longer works on its machine. A new machine
 // must also have got its applications.
 func driverDone(r state.Reader, row *model.RolloutHostRow) bool {
-	if row.State != model.RolloutRunning || len(row.Changes) > 0 || row.Awaits != "" {
+	if row.State != model.RolloutRunning || len(row.Changes) > 0 || row.Awaits != "" || row.Check != "" {
 		return false
 	}
 	if row.Destroys != "" { // the driver tries again for ever, so its first answer counts

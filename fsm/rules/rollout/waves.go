@@ -25,12 +25,27 @@ type step struct {
 
 // next decides the next step of a rollout whose hosts are all known.
 func (w World) next(r state.Reader, s status) step {
+	var check step
+	if s.Waves.Verifies() && s.Halt != model.RolloutPaused {
+		if check = w.nextCheck(r, s); check.rollout != nil {
+			return check
+		}
+	}
+	work := w.nextWork(r, s)
+	if work.rollout == nil && !check.at.IsZero() && (work.at.IsZero() || check.at.Before(work.at)) {
+		return check
+	}
+	return work
+}
+
+// nextWork decides the next step, apart from checks.
+func (w World) nextWork(r state.Reader, s status) step {
 	ro := *s.RolloutRow
 	if rows := s.where(func(row *model.RolloutHostRow) bool { return driverDone(r, row) }); len(rows) > 0 {
 		return step{rollout: &ro, rows: rows, each: endDriverWork}
 	}
 	if rows := s.where(func(row *model.RolloutHostRow) bool { return executionDone(r, row) }); len(rows) > 0 {
-		return step{rollout: &ro, rows: rows, each: w.afterExecution}
+		return step{rollout: &ro, rows: rows, each: afterCheck}
 	}
 	switch {
 	case s.restoredExecutions(r):
@@ -126,7 +141,7 @@ func (s status) siblingAtWork(r state.Reader) bool {
 		other := load(r, ro)
 		return slices.ContainsFunc(other.in(model.RolloutRunning), func(row *model.RolloutHostRow) bool {
 			first := agents.FirstOpen(r, row.HostID)
-			return first != nil && (!unsent(first) || other.Halt == "") && other.waitsFor(r, row) == ""
+			return checkWaits(row) != "" || first != nil && (!unsent(first) || other.Halt == "") && other.waitsFor(r, row) == ""
 		})
 	})
 }

@@ -63,10 +63,14 @@ func (w *World) EnrolHosts(n int) *Site {
 	return s
 }
 
+// Barred is the name of the one actor to whom Runner gives no rights.
+const Barred = "barred"
+
 // Runner returns the duty for rollouts, on a server that has version 2.0 of the agent.
 func (s *Site) Runner() rollout.Runner {
 	binary := func(string) (version, digest string, err error) { return "2.0", "digest", nil }
-	return rollout.Runner{Store: s.DB, World: rollout.World{AgentBinary: binary}}
+	may := func(_ state.Reader, actor model.JobActor, _ *model.HostRow, _ model.Right) bool { return actor.Name != Barred }
+	return rollout.Runner{Store: s.DB, World: rollout.World{AgentBinary: binary, May: may}}
 }
 
 // Lead runs the duties until they wait. Each step is that of a new leader.

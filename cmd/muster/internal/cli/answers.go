@@ -244,7 +244,7 @@ func (s *session) proposeAdoption(op client.Op) (string, error) {
 // acceptCommand returns the command line that accepts a proposal in the waves of its review.
 func (s *session) acceptCommand(op client.Op, a *model.Adoption) string {
 	words := []string{"muster drift adopt", model.ShellWord(s.args[0]), model.ShellWord(a.Resource), "--accept", a.Proposal, "--wait"}
-	for _, flag := range []string{"batch", "max-failures", "canary"} {
+	for _, flag := range waveFlagNames() {
 		if s.cmd.Flags().Changed(flag) {
 			words = append(words, "--"+flag, model.ShellWord(s.text(flag)))
 		}

@@ -18,7 +18,7 @@ import (
 func jobCommands() []command {
 	return []command{
 		{use: "run JOB", short: "Run a job now", route: "jobs.run", waits: waitsForAll, request: runJobRequest,
-			long: "Run a job now, with your rights. --batch, --max-failures and --canary replace those of the job for this run."},
+			long: "Run a job now, with your rights. --batch, --max-failures, --canary, --check and --soak replace those of the job for this run."},
 		{use: "actions", short: "List the actions of jobs with -q, and their arguments", route: "actions.list", send: listActions},
 	}
 }
@@ -76,13 +76,13 @@ func jobFlags(f *pflag.FlagSet) {
 	queryFlag(f)
 	waveFlags(f)
 	f.StringArray("arg", nil, "argument of the action, as NAME=VALUE; may be repeated, and replaces all earlier ones")
-	mayBeEmpty(f, "query", "batch", "canary", "arg")
+	mayBeEmpty(f, "query", "batch", "canary", "check", "soak", "arg")
 }
 
 // addJobSelection sets the fields of a job that jobFlags stand for.
 func (s *session) addJobSelection(doc map[string]any) (err error) {
 	given := s.cmd.Flags().Changed
-	for flag, field := range map[string]string{"batch": "batch", "canary": "canary", "query": "q"} {
+	for flag, field := range map[string]string{"batch": "batch", "canary": "canary", "check": "check", "soak": "soak", "query": "q"} {
 		if given(flag) {
 			doc[field] = s.text(flag)
 		}

@@ -21,7 +21,12 @@ import (
 func waveFlags(f *pflag.FlagSet) {
 	limitFlags(f)
 	f.String("canary", "", "change this `HOST` (or ENVIRONMENT/HOST) first, and stop if it fails")
+	f.String("check", "", "a host succeeds only when this shell `COMMAND` does there; it is repeated for up to 5 minutes")
+	f.String("soak", "", "then watch the host for this `DURATION`, like 10m, and check it again")
 }
+
+// waveFlagNames returns the names of the flags of waveFlags.
+func waveFlagNames() []string { return []string{"batch", "max-failures", "canary", "check", "soak"} }
 
 func limitFlags(f *pflag.FlagSet) {
 	f.String("batch", "", "change hosts in waves of this `SIZE`: 5, 10% or all; see muster rollout --help")
@@ -31,13 +36,13 @@ func limitFlags(f *pflag.FlagSet) {
 // waves returns the parameters of the wave flags that were given.
 func (s *session) waves() url.Values {
 	query := url.Values{}
-	for _, name := range []string{"batch", "max-failures", "canary"} {
+	for _, name := range waveFlagNames() {
 		if s.cmd.Flags().Changed(name) {
 			query.Set(strings.ReplaceAll(name, "-", "_"), s.text(name))
 		}
 	}
-	if query.Get("canary") == "" && strings.HasSuffix(s.cmd.CommandPath(), " job update") { // it removes the canary of the job
-		query.Del("canary")
+	if path := s.cmd.CommandPath(); strings.HasSuffix(path, " job create") || strings.HasSuffix(path, " job update") { // they are fields of the job
+		return url.Values{}
 	}
 	return query
 }

@@ -142,7 +142,7 @@ func (d *duties) runRollouts(ctx context.Context, lead *cluster.Lead) error {
 }
 
 func (d *duties) actionWorld() rollout.World {
-	return rollout.World{Driver: provision.DriverQueries{Drivers: d.cfg.machines()}.Driver, AgentBinary: dispatch.NewBinaries(d.cfg.AgentPackages).Find}
+	return rollout.World{May: api.ActorMay, Driver: provision.DriverQueries{Drivers: d.cfg.machines()}.Driver, AgentBinary: dispatch.NewBinaries(d.cfg.AgentPackages).Find}
 }
 
 // deleteMarked deletes organizations and environments that are marked as being deleted.

@@ -1,0 +1,133 @@
+package rollout
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/inventory"
+	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/allow"
+)
+
+// checkLimit is how long a check is repeated, and how long it waits for an agent before that.
+const checkLimit = 5 * time.Minute
+
+// checkExecution is the name of the execution of a check.
+const checkExecution = "check"
+
+// nextCheck returns the step for the hosts whose check or soak needs one. Otherwise the step has the time when the first soak ends.
+func (w World) nextCheck(r state.Reader, s status) (next step) {
+	for _, row := range s.rows {
+		switch {
+		case row.State != model.RolloutRunning || row.Check != model.CheckDue && row.Check != model.CheckSoaking || hasOpenChanges(r, row):
+		case row.Check == model.CheckDue || s.Outcome != "" || !r.Now().Before(row.SoakEnds) || agentLost(r, row) || brokenService(r, row) != "":
+			next.rows = append(next.rows, row)
+		case next.at.IsZero() || row.SoakEnds.Before(next.at):
+			next.at = row.SoakEnds
+		}
+	}
+	if len(next.rows) == 0 {
+		return next
+	}
+	ro := *s.RolloutRow
+	return step{rollout: &ro, rows: next.rows, each: w.check}
+}
+
+// hasOpenChanges reports whether a link has given a host more to do. When that ends, its check is due again.
+func hasOpenChanges(r state.Reader, row *model.RolloutHostRow) bool {
+	return slices.ContainsFunc(agents.ChangesOf(r, row), func(c *model.Change) bool { return !c.Done })
+}
+
+func agentLost(r state.Reader, row *model.RolloutHostRow) bool {
+	a, enrolled := state.Find[model.Agent](r, model.AgentOfHost(row.HostID))
+	return !enrolled || agents.Offline(r, a)
+}
+
+// check begins the check of a host after its work or its soak.
+func (w World) check(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
+	h, exists := state.Get[model.HostRow](tx, row.HostID)
+	switch {
+	case ro.Outcome != "" || !exists:
+		row.Check = ""
+		return agents.EndRolloutHost(tx, row, model.RolloutCancelled, "it has done its work, but was not checked to the end")
+	case row.Check == model.CheckDue && !hasMachine(tx, h.ID):
+		row.Check = model.CheckSkipped
+		return agents.EndRolloutHost(tx, row, model.RolloutSucceeded, "it has no machine with an agent, so nothing was checked")
+	case row.Check == model.CheckSoaking && agentLost(tx, row):
+		return failCheck(tx, row, "its agent went offline during the soak")
+	case ro.Waves.Check == "" || brokenService(tx, row) != "":
+		return endCheck(tx, ro, row, "")
+	}
+	if err := w.MayCheck(tx, ro.CheckedBy, h); err != nil {
+		return failCheck(tx, row, "the check cannot run: "+err.Error())
+	}
+	row.Check = model.CheckRunning
+	err := agents.StartExecution(tx, row, model.ExecutionSpec{
+		Name: checkExecution, Kind: wire.ExecuteCommand, Limit: checkLimit, Expires: checkLimit,
+		Payload: model.ToJSON(wire.Command{Argv: []string{"/bin/sh", "-c", ro.Waves.Check}, Repeat: true}),
+	})
+	return cmp.Or(err, state.Put(tx, row))
+}
+
+// MayCheck returns Forbidden unless the author of a check may run commands on a host, and its machine allows them. The rights are those of
+// this moment, since a check also reaches hosts that were unknown when it was written: through links, deferred plans and corrections.
+func (w World) MayCheck(r state.Reader, author model.JobActor, h *model.HostRow) error {
+	if w.May == nil || !w.May(r, author, h, model.RightExecute) {
+		return model.Errorf(model.Forbidden, "%s may not run commands on the host", author.Name)
+	}
+	if err := inventory.Allowed(r, h.ID).Check(allow.Commands); err != nil {
+		return model.Errorf(model.Forbidden, "%s", err)
+	}
+	return nil
+}
+
+// afterCheck continues the turn of a host whose check has ended. The result is out of date if the host has got more work meanwhile.
+func afterCheck(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
+	done, ok := agents.ExecutionOf(tx, row, row.Awaits)
+	if row.Awaits = ""; !ok || row.Check != model.CheckRunning {
+		return state.Put(tx, row)
+	}
+	return endCheck(tx, ro, row, done.Failure)
+}
+
+// endCheck goes on after a check with a failure, or "": it begins the soak, or ends the turn of the host.
+func endCheck(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow, failure string) error {
+	soaked := !row.SoakEnds.IsZero()
+	switch broken := brokenService(tx, row); {
+	case hasOpenChanges(tx, row):
+		row.Check = model.CheckDue
+		return state.Put(tx, row)
+	case broken != "":
+		row.Check = "" // a retry applies the description again
+		return agents.EndRolloutHost(tx, row, model.RolloutFailed, broken)
+	case failure != "":
+		return failCheck(tx, row, fmt.Sprintf("the check failed%s: %s", map[bool]string{true: " after the soak"}[soaked], failure))
+	case !soaked && ro.Waves.SoakTime() > 0:
+		row.Check, row.SoakEnds = model.CheckSoaking, tx.Now().Add(ro.Waves.SoakTime())
+		return state.Put(tx, row)
+	}
+	row.Check = model.CheckPassed
+	return agents.EndRolloutHost(tx, row, model.RolloutSucceeded, "")
+}
+
+// failCheck fails a host that has done its work. A retry repeats only the check and the soak.
+func failCheck(tx *state.Tx, row *model.RolloutHostRow, reason string) error {
+	row.Check = model.CheckFailed
+	return agents.EndRolloutHost(tx, row, model.RolloutFailed, reason)
+}
+
+// checkWaits returns what a running host waits for after its work, or "".
+func checkWaits(row *model.RolloutHostRow) string {
+	switch row.Check {
+	case model.CheckDue, model.CheckRunning:
+		return "its check has not passed yet"
+	case model.CheckSoaking:
+		return "it soaks until " + model.FormatTime(row.SoakEnds)
+	}
+	return ""
+}
