@@ -13,6 +13,7 @@ import (
 
 	jsonv2 "github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
+	jsonv1 "github.com/go-json-experiment/json/v1"
 )
 
 // Row is an object that is stored in a table. Its methods are on *T; Table must also work on a nil receiver.
@@ -208,7 +209,7 @@ func (c corrupt) Unwrap() error { return c.err }
 // asWritten returns options that accept all that encoding/json writes. It copies a RawMessage with duplicate names or invalid Unicode,
 // and a row that cannot be read can be neither listed nor deleted.
 func asWritten() jsonv2.Options {
-	return jsonv2.JoinOptions(jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
+	return jsonv2.JoinOptions(jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true), jsonv1.FormatDurationAsNano(true))
 }
 
 // decode returns a new object from a record's value.
