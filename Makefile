@@ -116,7 +116,7 @@ ui-format: ## format the web interface; needs npm
 ui-vendor: ## rebuild the libraries of the web interface with npm, after changing api/ui/tools/package.json
 	$(UI_TOOLS) node vendor.mjs
 
-demo-provision: build ## create, install, stop, start and destroy a machine on a private libvirt (root; DRIVER=qemu in place of LXC)
+demo-provision: build ## create, install, stop, start and destroy a machine on a private libvirt (root; DRIVER=qemu or pxe in place of LXC)
 	@mkdir -p .cache && go build -o .cache/demoprovision ./internal/lab/demoprovision
 	@exec .cache/demoprovision $(if $(DRIVER),-driver $(DRIVER))
 

@@ -2,35 +2,11 @@
 # The commands of the demonstration. $1 is lxc or qemu.
 export LIBVIRT_DEFAULT_URI=$1:///system
 
-# Prints a command and runs it.
-run() {
-	printf '\n$ %s\n' "$*"
-	"$@" | tee output
-}
-
-# Ends the demonstration unless the last command has printed a text.
-expect() { grep -q "$1" output || ! echo "expected: $1" >&2; }
-
-# Waits until a condition holds.
-await() {
-	local end=$((SECONDS + 300))
-	until "$@" >/dev/null 2>&1; do
-		[ $SECONDS -lt $end ] || ! echo "waited in vain for: $*" >&2 || exit 1
-		sleep 0.3
-	done
-}
-
 # An empty marker stays, so that a late call cannot create the machine again.
 nothing_is_left() {
 	[ -z "$(virsh list --all --name)$(find /var/lib/libvirt/images -name 'muster-*' ! -name '*.gone')$(muster machine operation list -o name)" ]
 }
 
-cat >welcome.yaml <<'END'
-name: welcome
-files: [{name: motd, path: /etc/motd, mode: "644"}]
-END
-# shellcheck disable=SC2016 # a template
-echo 'Welcome to ${_host.name} in ${_host.environment}.' >motd
 emulated=()
 [ "$1" = lxc ] || emulated=(--setting libvirt.type=qemu)
 

@@ -36,10 +36,16 @@ func newRig(t *testing.T, nodes int) *rig {
 // newRigOn starts nodes with further arguments.
 func newRigOn(t *testing.T, h *hypervisor.Hypervisor, nodes int, args ...string) *rig {
 	t.Helper()
+	return newRigOf(t, h, site.Config{Nodes: nodes, Args: args})
+}
+
+func newRigOf(t *testing.T, h *hypervisor.Hypervisor, cfg site.Config) *rig {
+	t.Helper()
 	r, dir := &rig{t: t}, t.TempDir()
 	testenv.Programs(t)
+	cfg.Dir, cfg.Args = dir, append(cfg.Args, "--agent-packages", dir+"/dist/agent")
 	var err error
-	r.lab, err = startLab(t.Context(), h, repository, site.Config{Dir: dir, Nodes: nodes, Args: append(args, "--agent-packages", dir+"/dist/agent")})
+	r.lab, err = startLab(t.Context(), h, repository, cfg)
 	r.must(err)
 	t.Cleanup(func() {
 		if t.Failed() {

@@ -1,5 +1,5 @@
 // Command demoprovision takes a host from nothing to a machine with an application, then stops, starts and destroys it. It runs the
-// commands of demo.sh beside a private libvirtd, and leaves nothing behind. Run it as root in the root of the source tree.
+// commands of demo.sh or pxe.sh beside a private libvirtd, and leaves nothing behind. Run it as root in the root of the source tree.
 package main
 
 import (
@@ -21,14 +21,20 @@ import (
 	"github.com/muster-hq/muster/internal/lab/site"
 )
 
-//go:embed demo.sh
-var script string
+var (
+	//go:embed common.sh
+	commonScript string
+	//go:embed demo.sh
+	libvirtScript string
+	//go:embed pxe.sh
+	pxeScript string
+)
 
 // runTimeout includes the build of the image on a slow machine.
 const runTimeout = 15 * time.Minute
 
 func main() {
-	driver := flag.String("driver", "lxc", "lxc for a container, or qemu for a virtual machine")
+	driver := flag.String("driver", "lxc", "lxc for a container, qemu for a virtual machine, or pxe for one that boots from the network")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -44,13 +50,13 @@ func main() {
 
 // prepare checks the conditions and installs missing packages.
 func prepare(ctx context.Context, driver string) error {
-	if driver != "lxc" && driver != "qemu" {
-		return fmt.Errorf("the driver is lxc or qemu, not %q", driver)
+	if driver != "lxc" && driver != "qemu" && driver != "pxe" {
+		return fmt.Errorf("the driver is lxc, qemu or pxe, not %q", driver)
 	}
 	if os.Geteuid() != 0 {
 		return errors.New("it starts libvirtd, which needs root; make demo needs none")
 	}
-	setup := exec.CommandContext(ctx, "scripts/setup-lab", strings.Fields(hypervisor.Packages)...)
+	setup := exec.CommandContext(ctx, "scripts/setup-lab", strings.Fields(hypervisor.Packages+" ipxe ipxe-qemu")...)
 	setup.Stdin, setup.Stdout, setup.Stderr = os.Stdin, os.Stdout, os.Stderr
 	return setup.Run()
 }
@@ -70,7 +76,11 @@ func run(ctx context.Context, repository, driver string, out io.Writer) (err err
 		return err
 	}
 	defer h.Close()
-	l, err := startLab(ctx, h, repository, site.Config{Dir: dir, Nodes: 1})
+	cfg, script, did := site.Config{Dir: dir, Nodes: 1}, libvirtScript, "Provisioned, stopped, started and destroyed"
+	if driver == "pxe" {
+		cfg.Args, script, did = pxeArguments(), pxeScript, "Installed over the network"
+	}
+	l, err := startLab(ctx, h, repository, cfg)
 	if err != nil {
 		return err
 	}
@@ -79,12 +89,19 @@ func run(ctx context.Context, repository, driver string, out io.Writer) (err err
 	if err := (hypervisor.Image{Repository: repository}).Write(ctx, filepath.Join(h.Pool, "debian.img")); err != nil {
 		return err
 	}
-	cmd := l.shell(ctx, script, driver)
+	if driver == "pxe" {
+		stop, err := l.preparePXE(ctx)
+		if err != nil {
+			return err
+		}
+		defer stop()
+	}
+	cmd := l.shell(ctx, commonScript+script, driver)
 	cmd.Stdout, cmd.Stderr = out, out
 	if err := cmd.Run(); err != nil {
 		return fmt.Errorf("%w\nthe log of the node ends with:\n%s", err, l.site.Nodes[0].Tail())
 	}
-	fmt.Fprintf(out, "\nProvisioned, stopped, started and destroyed in %.0f s\n", time.Since(began).Seconds())
+	fmt.Fprintf(out, "\n%s in %.0f s\n", did, time.Since(began).Seconds())
 	return nil
 }
 

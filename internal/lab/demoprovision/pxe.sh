@@ -1,0 +1,29 @@
+# shellcheck shell=bash
+# The commands of the demonstration of PXE. The node runs with --pxe-listen and --pxe-dhcp proxy.
+export LIBVIRT_DEFAULT_URI=qemu:///system
+
+run muster organization create acme
+run muster environment create Dev
+run muster application create -f welcome.yaml
+run muster file upload motd motd --application welcome
+run muster platform create rack --driver pxe --test
+
+printf '\nThe installer is a stand-in that writes a prepared Debian image. A real one comes with --flavor debian.\n'
+# shellcheck disable=SC2016 # a template
+run muster distribution create debian --setting "mirror=$(cat mirror)" --setting vmlinuzPath=/vmlinuz --setting initrdPath=/initrd \
+	--setting disk=debian.img --setting 'kernelParams=console=ttyS0 quiet installer=${_urls["installer"]}'
+run muster file upload installer installer --distribution debian
+run muster host create web1 --platform rack --distribution debian --install welcome --setting mac_address=52:54:00:12:34:56
+
+printf '\nThe machine is an emulated one with an empty disk. Muster has no access to its hypervisor.\n'
+run virsh vol-create-as default metal.img 1G
+run virsh define metal.xml
+run virsh start metal --paused
+(await sh -c 'muster machine show web1 -o json | grep "turn the machine on"' && virsh -q resume metal) &
+run muster machine provision web1 --wait || { tail -n 40 pool/metal.log; exit 1; }
+run muster host list -o wide
+expect READY
+run muster machine fetch web1 /etc/motd
+expect 'Welcome to web1 in Dev'
+run grep -ao 'Muster: booting from the disk' pool/metal.log
+run muster host timeline web1
