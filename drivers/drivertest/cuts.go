@@ -77,7 +77,7 @@ func (s Subject) life(t T, name string) []drivers.Kind {
 		repeat("clean up", func() error { return cleaner.CleanUp(ctx, c) })
 	}
 	kinds := objects()
-	if i := slices.Index(kinds, drivers.KindMachine); i < 0 || slices.Contains(kinds[i+1:], drivers.KindMachine) {
+	if i := slices.Index(kinds, drivers.KindMachine); !s.Keeps && (i < 0 || slices.Contains(kinds[i+1:], drivers.KindMachine)) {
 		t.Errorf("%s: want exactly one machine, got %v", name, kinds)
 	}
 	repeat("destroy", func() error { return s.Driver.Destroy(ctx, c) })
@@ -106,6 +106,9 @@ func (s Subject) check(ctx context.Context, c *drivers.Call, spec drivers.Spec) 
 
 func (s Subject) objectsOf(ctx context.Context, c drivers.Call) (kinds []drivers.Kind, err error) {
 	discoverer, ok := s.Driver.(drivers.Discoverer)
+	if s.Keeps { // it creates no objects
+		return nil, nil
+	}
 	if !ok {
 		return nil, errors.New("a subject with Cut must be a Discoverer")
 	}

@@ -109,7 +109,7 @@ func (d *Declared) add(p *model.Parameter, first bool) {
 
 // DriverSecrets returns the keys that drivers declare secret. They are secret at every owner, whatever parameters exist.
 func DriverSecrets() []string {
-	return []string{"ec2.secretKey", "libvirt.clientKey", "libvirt.sshKey"}
+	return []string{"ec2.secretKey", "libvirt.clientKey", "libvirt.sshKey", model.PowerPassword}
 }
 
 // driverSecret returns the declaration of each of DriverSecrets.

@@ -9,11 +9,13 @@ run muster file upload motd motd --application welcome
 run muster platform create rack --driver pxe --test
 
 printf '\nThe installer is a stand-in that writes a prepared Debian image. A real one comes with --flavor debian.\n'
+echo '{name: debian, files: [{name: installer}]}' >debian.yaml
 # shellcheck disable=SC2016 # a template
-run muster distribution create debian --setting "mirror=$(cat mirror)" --setting vmlinuzPath=/vmlinuz --setting initrdPath=/initrd \
+run muster distribution create -f debian.yaml --setting "mirror=$(cat mirror)" --setting vmlinuzPath=/vmlinuz --setting initrdPath=/initrd \
 	--setting disk=debian.img --setting 'kernelParams=console=ttyS0 quiet installer=${_urls["installer"]}'
 run muster file upload installer installer --distribution debian
-run muster host create web1 --platform rack --distribution debian --install welcome --setting mac_address=52:54:00:12:34:56
+run muster host create web1 --platform rack --distribution debian --install welcome
+run muster setting set mac_address 52:54:00:12:34:56 --host web1
 
 printf '\nThe machine is an emulated one with an empty disk. Muster has no access to its hypervisor.\n'
 run virsh vol-create-as default metal.img 1G

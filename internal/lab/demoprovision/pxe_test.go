@@ -27,12 +27,14 @@ const (
 	metalMAC = "52:54:00:12:34:56"
 	fromDisk = "Muster: booting from the disk"
 	// standIn creates the distribution "debian" with the stand-in for an installer.
-	standIn = `muster distribution create debian --setting "mirror=$(cat mirror)" --setting vmlinuzPath=/vmlinuz --setting initrdPath=/initrd \
+	standIn = `echo '{name: debian, files: [{name: installer}]}' >debian.yaml
+		muster distribution create -f debian.yaml --setting "mirror=$(cat mirror)" --setting vmlinuzPath=/vmlinuz --setting initrdPath=/initrd \
 			--setting disk=system.img --setting 'kernelParams=console=ttyS0 quiet installer=${_urls["installer"]}'
 		muster file upload installer installer --distribution debian
 		`
 	addWeb1 = `muster platform create rack --driver pxe --test
-		muster host create web1 --platform rack --distribution debian --setting mac_address=52-54-00-12-34-56
+		muster host create web1 --platform rack --distribution debian
+		muster setting set mac_address 52-54-00-12-34-56 --host web1
 		`
 )
 
@@ -321,7 +323,7 @@ func TestPXEInstallsOnceWithAFakeBMCWhenTheLeaderIsKilledInEachStep(t *testing.T
 	}
 	r.wantDisk(0)
 	r.sh("curl -s -o /dev/null -w '%{http_code}' "+job+"/token", "404")
-	r.sh("muster host create web2 --platform rack --distribution debian --setting mac_address=" + metalMAC + "; muster machine provision web2")
+	r.sh("muster host create web2 --platform rack --distribution debian; muster setting set mac_address " + metalMAC + " --host web2; muster machine provision web2")
 	for _, n := range r.site.Nodes {
 		r.sh("! grep -e muster-enrol- -e " + job[strings.LastIndex(job, ".")+1:] + " -e " + bmctest.Password + " " + n.Log)
 	}

@@ -123,6 +123,20 @@ func TestPlatformBehindAnAgentIsAddedWithItsDefaultsAndTemplates(t *testing.T) {
 	p.See("libvirt.domain.fmt", "libvirt.disk.fmt")
 }
 
+func TestPlatformOfPXEIsAddedWithItsDefaultsAndTemplate(t *testing.T) {
+	t.Parallel()
+	p := lab.Organization(t, "Metal").Open("{O}/platforms")
+	p.Click("Add platform")
+	p.Fill("Name", "rack")
+	p.Click("PXE")
+	p.See("--driver pxe")
+	p.Axe()
+	submitDialog(p)
+	p.See("mac_address", "power.type")
+	p.Visit("{O}/platforms/rack/files")
+	p.See("pxe.ipxe.fmt")
+}
+
 func TestGuideLeadsThroughProvisioningToRepairedDrift(t *testing.T) {
 	t.Parallel()
 	s := lab.Dev(t)

@@ -1,0 +1,321 @@
+package provision_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/muster-hq/muster/dispatch/provision"
+	"github.com/muster-hq/muster/drivers"
+	"github.com/muster-hq/muster/drivers/pxe"
+	"github.com/muster-hq/muster/drivers/pxe/bmc/bmctest"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/rulestest"
+	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/poll"
+)
+
+const rackMAC = "52:54:00:00:00:0a"
+
+// rack is a host on a platform of the real PXE driver, in an organization of its own.
+type rack struct {
+	*fixture
+	provision.DriverQueries
+	hostOwner, platform, environment model.Owner
+}
+
+func newRack(t *testing.T) *rack { return newRackBeside(newFixture(t), "first") }
+
+func newRackBeside(other *fixture, organization string) *rack {
+	r := &rack{fixture: &fixture{t: other.t, db: other.db, fake: other.fake, serves: pxe.New()}}
+	r.DriverQueries = r.queries()
+	r.Reach = func(name string) drivers.Reach {
+		return drivers.Reach{NetworkBoot: name != "untrusted", Networks: []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}}
+	}
+	r.do(func(tx *state.Tx) error {
+		o, err := orchestrate.CreateOrganization(tx, model.Organization{Name: organization}, "", true)
+		if err != nil {
+			return err
+		}
+		p, platformErr := orchestrate.CreatePlatform(tx, o.ID, model.Platform{Name: "rack", Driver: model.Driver{ClassName: class}})
+		_, distributionErr := orchestrate.CreateDistribution(tx, o.ID, model.Distribution{Name: "os"}, "debian")
+		env := lookup.All[model.EnvironmentRow](tx, o.ID)[0]
+		h, err := orchestrate.CreateHost(tx, o.ID, env.ID, model.Host{
+			Name: "web1", Platform: new("rack"), Distribution: new("os"), Settings: []model.Setting{textSetting("mac_address", "52-54-00-00-00-0B, 52:54:00:00:00:0A")},
+		})
+		if err = errors.Join(platformErr, distributionErr, err); err == nil {
+			r.org, r.host, r.hostOwner, r.platform, r.environment = o.ID, h.ID, lookup.OwnerOf(h), lookup.OwnerOf(p), lookup.OwnerOf(env)
+		}
+		return err
+	})
+	return r
+}
+
+// lead runs a leader until the result is called.
+func (r *rack) lead() (stop func()) {
+	ctx, cancel := context.WithCancel(context.Background())
+	done := make(chan error)
+	go func() {
+		done <- provision.New(provision.Config{Epoch: 1, Term: 1, Store: r.db, DriverQueries: r.DriverQueries, Log: slog.New(slog.DiscardHandler)}).Run(ctx)
+	}()
+	return func() {
+		cancel()
+		<-done
+	}
+}
+
+// onRack runs a test in simulated time, with a host that waits for its machine.
+func onRack(t *testing.T, test func(r *rack, id string)) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRack(t)
+		defer r.lead()()
+		r.wantDisk("before it was provisioned")
+		id := r.provision()
+		pass(10 * time.Second)
+		r.want(model.HostProvisioning, model.InstanceStarting, "turn the machine on")
+		test(r, id)
+	})
+}
+
+func (r *rack) boot(req drivers.BootRequest) string {
+	r.t.Helper()
+	script, err := r.BootScript(r.t.Context(), r.db, req)
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	return string(script)
+}
+
+func (r *rack) wantInstaller(boot string) string {
+	r.t.Helper()
+	script := r.boot(drivers.BootRequest{MAC: rackMAC, ID: boot, FailureURL: "http://node/failure"})
+	if script == "" {
+		r.t.Fatalf("the boot %q got no installer: %+v", boot, r.instance())
+	}
+	return script
+}
+
+func (r *rack) wantDisk(when string) {
+	r.t.Helper()
+	if script := r.boot(drivers.BootRequest{MAC: rackMAC, ID: when}); script != "" {
+		r.t.Fatalf("%s the machine got:\n%s", when, script)
+	}
+}
+
+func (r *rack) installerReports(id, status string) {
+	r.do(func(tx *state.Tx) error { return orchestrate.RecordInstallerReport(tx, id, status, "") })
+}
+
+// refusal returns what a request to provision the host gets.
+func (r *rack) refusal(writes ...rulestest.Write) string {
+	tx := state.DryRun(r.db.Local(), "")
+	for _, write := range writes {
+		if err := write(tx); err != nil {
+			r.t.Fatal(err)
+		}
+	}
+	return fmt.Sprint(errors.Join(orchestrate.Provision(tx, r.org, r.host, r.Driver), r.Check(r.t.Context(), tx, r.host, func() {})))
+}
+
+func TestInstalledMachineNeverGetsTheInstallerAgain(t *testing.T) {
+	onRack(t, func(r *rack, id string) {
+		token, _, _ := orchestrate.MachineToken(r.db.Local(), r.org, id)
+		script := r.wantInstaller("first")
+		const images = "http://deb.debian.org/debian/dists/stable/main/installer-amd64/current/images/netboot/debian-installer/amd64/"
+		for _, part := range []string{"kernel " + images + "linux ", images + "initrd.gz", "BOOTIF=01-52-54-00-00-00-0a", "/files/preseed.cfg", "chain http://node/failure"} {
+			if !strings.HasPrefix(script, "#!ipxe\n") || !strings.Contains(script, part) || strings.Contains(script, token) {
+				r.t.Fatalf("want %q and no token in:\n%s", part, script)
+			}
+		}
+		r.installerReports(id, "done")
+		r.installerReports(id, "started") // it was delayed
+		r.wantDisk("after the last report")
+		pass(time.Minute)
+		r.want(model.HostProvisioning, model.InstanceStarting, "restart the machine")
+		pass(2 * time.Hour)
+		r.want(model.HostError, model.InstanceError, "has to reach amqps://192.0.2.9:5671")
+		r.provision()
+		pass(time.Minute)
+		r.wantDisk("after another request")
+		r.fake.tokens[id] = token
+		r.enrol(id)
+		synctest.Wait()
+		r.want(model.HostReady, model.InstanceRunning, "")
+		if _, busy := state.Get[model.MachineWork](r.db.Local(), id); busy {
+			r.t.Error("the work continues after the enrolment")
+		}
+		r.View = func(context.Context) (*state.View, error) { return nil, errors.New("no leader") }
+		r.wantDisk("without a leader")
+		err := orchestrate.Power(state.DryRun(r.db.Local(), ""), r.org, r.host, model.ActionOff, r.Driver)
+		if model.CodeOf(err) != model.Conflict || !strings.Contains(err.Error(), "power.type") {
+			r.t.Errorf("off without a BMC: %v", err)
+		}
+	})
+}
+
+func TestMachineGetsTheInstallerAtMostTwicePerRequest(t *testing.T) {
+	onRack(t, func(r *rack, _ string) {
+		for _, boot := range []string{"first", "first", "first", "second", "second"} {
+			r.wantInstaller(boot)
+		}
+		r.wantDisk("at the third boot")
+		r.want(model.HostError, model.InstanceError, "started the installer 2 times")
+		r.do(put(r.hostOwner, textSetting("any", "value")))
+		pass(time.Minute)
+		r.wantDisk("after a setting has changed")
+		r.provision()
+		r.wantInstaller("after another request")
+	})
+}
+
+func TestOnlyTheMachineThatGotTheInstallerReportsThatItDoesNotStart(t *testing.T) {
+	onRack(t, func(r *rack, _ string) {
+		r.wantInstaller("first")
+		if script := r.boot(drivers.BootRequest{MAC: rackMAC, ID: "guess", Failed: true}); script != "" {
+			r.t.Errorf("a report got:\n%s", script)
+		}
+		r.want(model.HostProvisioning, model.InstanceStarting, "")
+		r.boot(drivers.BootRequest{MAC: rackMAC, ID: "first", Failed: true})
+		r.want(model.HostError, model.InstanceError, "vmlinuzPath")
+		r.wantDisk("first")
+	})
+}
+
+func TestInstallerIsNotServedAfterTheTimeLimitWhichBeginsAgainWithTheBoot(t *testing.T) {
+	onRack(t, func(r *rack, _ string) {
+		pass(2 * time.Hour)
+		r.want(model.HostError, model.InstanceError, "--pxe-listen")
+		r.wantDisk("after the time limit")
+		r.provision()
+		pass(80 * time.Minute)
+		r.wantInstaller("late")
+		pass(80 * time.Minute)
+		r.want(model.HostProvisioning, model.InstanceStarting, "")
+	})
+}
+
+func TestCorrectedAddressReplacesTheOneThatIsAwaited(t *testing.T) {
+	onRack(t, func(r *rack, _ string) {
+		r.do(put(r.hostOwner, textSetting("mac_address", "52:54:00:00:00:0c")))
+		pass(time.Minute)
+		r.wantDisk("with the old address")
+		if r.boot(drivers.BootRequest{MAC: "52:54:00:00:00:0c", ID: "first"}) == "" {
+			r.t.Error("the new address got no installer")
+		}
+	})
+}
+
+func TestOtherOrganizationCannotTakeTheAddressOfAMachine(t *testing.T) {
+	onRack(t, func(r *rack, _ string) {
+		const taken = "52:54:00:00:00:0a belongs to the machine of another host"
+		other := newRackBeside(r.fixture, "second")
+		if got := other.refusal(); !strings.Contains(got, taken) {
+			r.t.Errorf("the request got %q", got)
+		}
+		other.provision() // as a job does, without that check
+		pass(time.Minute)
+		other.want(model.HostError, model.InstanceError, taken)
+		other.do(put(other.hostOwner, textSetting("mac_address", "52:54:00:00:00:0c")))
+		pass(time.Minute)
+		other.want(model.HostProvisioning, model.InstanceStarting, "turn the machine on")
+		other.do(put(other.hostOwner, textSetting("mac_address", rackMAC)))
+		pass(time.Minute)
+		other.want(model.HostError, model.InstanceError, taken)
+		if script := r.wantInstaller("first"); !strings.Contains(script, r.host) {
+			r.t.Errorf("the machine got:\n%s", script)
+		}
+
+		r.do(func(tx *state.Tx) error { return orchestrate.Destroy(tx, r.org, r.host) })
+		r.wantDisk("after its destruction")
+		other.provision()
+		pass(time.Minute)
+		if script := r.wantInstaller("second"); !strings.Contains(script, other.host) {
+			r.t.Errorf("the free machine got:\n%s", script)
+		}
+	})
+}
+
+func TestOnlyOrganizationsThatTheSiteNamesInstallOverTheNetwork(t *testing.T) {
+	onRack(t, func(r *rack, _ string) {
+		if got := newRackBeside(r.fixture, "untrusted").refusal(); !strings.Contains(got, "--platform-allow ORGANIZATION=pxe") {
+			r.t.Errorf("the request got %q", got)
+		}
+		r.Reach = nil
+		if script, err := r.BootScript(r.t.Context(), r.db, drivers.BootRequest{MAC: rackMAC, ID: "first"}); script != nil || err == nil {
+			r.t.Errorf("a node that does not allow it served %q, %v", script, err)
+		}
+	})
+}
+
+func TestSharedPasswordGoesToNoAddressThatALowerLevelNames(t *testing.T) {
+	t.Parallel()
+	r := newRack(t)
+	const refusal = "power.password: set it where power.address is set"
+	password, address := textSetting("power.password", "secret"), textSetting("power.address", "bmc.example.org")
+	link := model.Setting{Key: password.Key, Link: lookup.OwnerPath(r.db.Local(), r.platform) + "/settings/" + password.Key}
+	for name, c := range map[string]struct {
+		write   rulestest.Write
+		refused bool
+	}{
+		"host": {put(r.hostOwner, address), true}, "environment": {put(r.environment, address), true},
+		"platform": {put(r.platform, address), false}, "host with a link": {put(r.hostOwner, address, link), false},
+	} {
+		if got := r.refusal(put(r.platform, password), c.write); strings.Contains(got, refusal) != c.refused {
+			t.Errorf("the address is on the %s: %s", name, got)
+		}
+	}
+}
+
+func TestDestructionTurnsOffTheFakeBMCThatTheMachineHad(t *testing.T) {
+	t.Parallel()
+	r, first, second := newRack(t), bmctest.NewFakeRedfish(t), bmctest.NewFakeRedfish(t)
+	use := func(fake *bmctest.FakeRedfish) {
+		for key, value := range fake.Settings() {
+			r.do(put(r.hostOwner, textSetting(key, value)))
+		}
+	}
+	use(first)
+	stop := r.lead()
+	id := r.provision()
+	poll.Until(t, "the start", func() bool { return first.Machine().On })
+	stop()
+	r.do(func(tx *state.Tx) error { return orchestrate.Destroy(tx, r.org, r.host) })
+	if err := orchestrate.CheckAddresses(r.db.Local(), "other", []string{rackMAC}); model.CodeOf(err) != model.Unavailable {
+		t.Errorf("the address of a machine that is yet to be turned off: %v", err)
+	}
+	use(second)
+	defer r.lead()()
+	poll.Until(t, "the destruction", func() bool {
+		_, busy := state.Get[model.MachineWork](r.db.Local(), id)
+		return !busy
+	})
+	if first.Machine().On || second.Machine().Requests > 0 {
+		t.Errorf("the machines are %+v and %+v", first.Machine(), second.Machine())
+	}
+}
+
+func TestIdleMachineWithWrongCredentialsIsAskedOnlyOncePerList(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newFixture(t)
+		w.serves = &fakeCloud{fakeDriver: w.fake}
+		_, stop := w.lead(&leader{})
+		defer stop()
+		w.ready()
+		w.fake.set(func() { w.fake.err = drivers.Invalid("password", "it is wrong") })
+		before := w.fake.count("status")
+		if pass(time.Hour); w.fake.count("status")-before > 13 {
+			t.Errorf("the status was asked for %d times in an hour", w.fake.count("status")-before)
+		}
+		w.want(model.HostReady, model.InstanceRunning, "")
+	})
+}
