@@ -162,6 +162,22 @@ func TestInstalledMachineNeverGetsTheInstallerAgain(t *testing.T) {
 	})
 }
 
+func TestMachineWithoutAnAgentIsReadyAfterItsInstaller(t *testing.T) {
+	onRack(t, func(r *rack, _ string) {
+		r.do(func(tx *state.Tx) error {
+			attachment, _, _ := lookup.DistributionOf(tx, r.org, r.host)
+			return errors.Join(orchestrate.Destroy(tx, r.org, r.host), put(lookup.OwnerOf(attachment), textSetting("provision.agent", "none"))(tx))
+		})
+		id := r.provision()
+		pass(time.Minute)
+		r.wantInstaller("first")
+		r.installerReports(id, "done")
+		pass(time.Minute)
+		r.want(model.HostReady, model.InstanceRunning, "")
+		r.wantDisk("after its installation")
+	})
+}
+
 func TestMachineGetsTheInstallerAtMostTwicePerRequest(t *testing.T) {
 	onRack(t, func(r *rack, _ string) {
 		for _, boot := range []string{"first", "first", "first", "second", "second"} {

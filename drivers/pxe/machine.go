@@ -64,7 +64,11 @@ func (d *Driver) Create(ctx context.Context, c drivers.Call, s drivers.Spec) (dr
 	case s.Installer == drivers.InstallerFailed:
 		return drivers.Machine{}, drivers.Final(errors.New("the installer has failed"))
 	case s.Installer == drivers.InstallerDone:
-		return d.startSystem(ctx, c, h)
+		m, err := d.startSystem(ctx, c, h)
+		if err == nil && s.Agentless { // nothing more will be heard of it
+			m = drivers.Machine{Handle: m.Handle, State: drivers.Running}
+		}
+		return m, err
 	case s.Installations > 0:
 		return h.preparing(drivers.StepInstall, "the installer is running"), nil
 	}

@@ -13,7 +13,8 @@ import (
 // the job, which keeps the end of log; the caller has masked its secrets. Error: Conflict (the machine is not being created).
 func RecordInstallerReport(tx *state.Tx, instanceID, report, log string) error {
 	w, i, err := installation(tx, instanceID)
-	if err != nil || w.Installer == report {
+	delayed := err == nil && w.Installer == "done" && report == "started" && len(w.Boots) > 0 // the next boot would get the installer again
+	if err != nil || w.Installer == report || delayed {
 		return err
 	}
 	w.Installer = report

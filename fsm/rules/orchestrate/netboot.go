@@ -68,7 +68,7 @@ func RecordNetworkBoot(tx *state.Tx, instanceID string, b NetworkBoot) (install 
 		return fail(fmt.Sprintf("the machine has started the installer %d times without reporting done, so it now boots from its disk: look at its screen, "+
 			"check that the answer file reports to ${_report_url}/done", len(w.Boots)))
 	}
-	w.Boots, w.Installer, w.Since = append(slices.Clone(w.Boots), b.ID), "", tx.Now()
+	w.Boots, w.InstallerState, w.Console, w.Since = append(slices.Clone(w.Boots), b.ID), model.InstallerState{}, "", tx.Now()
 	text := fmt.Sprintf("%s (%s) boots the installer: installation %d of at most %d", b.MAC, b.From, len(w.Boots), maxInstallations)
 	return true, errors.Join(notify.MachineNote(tx, i, stageInstall, text), state.Put(tx, w))
 }
