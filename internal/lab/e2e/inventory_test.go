@@ -16,15 +16,20 @@ import (
 	"github.com/muster-hq/muster/internal/testenv"
 )
 
+// musterEnvironment returns the variables with which muster calls a node as the administrator.
+func (r *rig) musterEnvironment(node int) []string {
+	return []string{
+		"MUSTER_API=" + r.site.Nodes[node].API(), "MUSTER_USER=admin", "MUSTER_PASSWORD_FILE=" + r.site.AdminPasswordFile(),
+		"MUSTER_ORGANIZATION=" + r.site.Org, "XDG_CONFIG_HOME=" + r.dir,
+	}
+}
+
 // tryMuster runs a command line against a node. It fails unless the exit status is as given and the output has all wanted strings.
 func (r *rig) tryMuster(node, status int, line string, wanted ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(r.ctx, 2*limit)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, filepath.Join(testenv.Programs(r.t), "muster"), strings.Fields(line)...)
-	cmd.Env = []string{
-		"MUSTER_API=" + r.site.Nodes[node].API(), "MUSTER_USER=admin", "MUSTER_PASSWORD_FILE=" + r.site.AdminPasswordFile(),
-		"MUSTER_ORGANIZATION=" + r.site.Org, "XDG_CONFIG_HOME=" + r.dir,
-	}
+	cmd.Env = r.musterEnvironment(node)
 	out, err := cmd.CombinedOutput()
 	ok := cmd.ProcessState.ExitCode() == status
 	for _, text := range wanted {

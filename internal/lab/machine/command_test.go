@@ -1,0 +1,36 @@
+//go:build lab
+
+package machine
+
+import "testing"
+
+func TestCommandsRunAsAccountsAndAreKilledAsGroups(t *testing.T) {
+	r := start(t)
+	r.sh("groupadd logs; useradd -m -G logs deploy")
+	script := r.local("who.sh", "#!/bin/bash -e\necho \"$(id -un) $(id -Gn) $HOME $1\"\ntouch /root/x\n")
+	r.contains(r.musterFails("run", host, "--as", "deploy", "--script", script, "--", "a b"),
+		"web1: deploy deploy logs /home/deploy a b", "Permission denied", "exit status 1")
+	r.contains(r.musterFails("run", host, "--as", "nobody-here", "--", "id"), `user "nobody-here" does not exist`)
+
+	r.contains(r.musterFails("run", host, "--limit", "2s", "--", "sh", "-c", "trap '' TERM; sleep 1001 & sleep 1002"), "longer than its limit")
+	const sleeping = `cat /proc/[0-9]*/cmdline 2>/dev/null | tr '\0' ' ' | grep -o 'sleep 100[0-9]' || true`
+	r.expect(sleeping, "")
+
+	r.muster("run", host, "--", "sh", "-c", "sleep 1003 &")
+	r.contains(r.musterFails("run", host, "--", "sh", "-c", "echo >>/root/restarts; systemctl restart muster-agent"), "interrupted")
+	r.expect(sleeping, "sleep 1003")
+
+	r.sh("systemctl kill -s STOP muster-agent") // it seems to be online, so the broker holds the offer
+	r.contains(r.musterFails("run", host, "--expires", "2s", "--", "touch", "/root/late"), "not run")
+	r.sh("mkdir /run/systemd/system/muster-agent.service.d; printf '[Service]\\nRestart=no\\n' >/run/systemd/system/muster-agent.service.d/no.conf\n" +
+		"systemctl daemon-reload; systemctl kill -s KILL muster-agent")
+	r.guest.Reboot(t)
+	r.muster("run", host, "--wait", "--", "true")
+	r.expect("test ! -e /root/late; wc -l </root/restarts", "1")
+	r.contains(r.muster("host", "show", host, "-o", "wide"), "READY", "IN_SYNC")
+
+	r.write("/etc/muster-agent/agent.yaml", "session-users: [deploy]\n")
+	r.sh("systemctl restart muster-agent")
+	r.contains(r.musterFails("run", host, "--wait", "--", "id"), `only as deploy, not as "root"`)
+	r.contains(r.muster("run", host, "--as", "deploy", "--", "id", "-un"), "web1: deploy")
+}
