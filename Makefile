@@ -87,10 +87,11 @@ bench-fleet: build ## lists of 10,000 hosts, and a command to 1,000 agents (3 mi
 	@mkdir -p bench .cache && go build -o .cache/bench ./internal/lab/bench
 	@exec .cache/bench -bin bin -only fleet -out bench/fleet.json
 
-bench-agent: build ## the agent against Puppet and CFEngine, which it installs as root (4 minutes, on a machine that does nothing else)
+bench-agent: build ## the agent against Puppet, CFEngine and Ansible, which it installs as root (8 minutes, on a machine that does nothing else)
 	@scripts/setup-bench-agent
 	@mkdir -p bench .cache && go build -o .cache/bench ./internal/lab/bench
 	@exec .cache/bench -bin bin -only converge -out bench/agent.json
+	@MUSTER_TEST_BIN=$$PWD/bin go test -tags lab,nomsgpack -v -run '^$$' -bench AgainstAnsible -benchtime 1x -timeout 30m ./internal/lab/bench
 
 .PHONY: bench-web web-pictures
 bench-web: build ## the budgets of the web interface with 10,000 hosts, in Chromium (3 minutes)

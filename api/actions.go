@@ -204,11 +204,13 @@ func (at scope) mayActOnAll(r state.Reader, hosts []*model.HostRow, a *model.Hos
 	if err != nil {
 		return err
 	}
-	refused := slices.DeleteFunc(slices.Clone(hosts), func(h *model.HostRow) bool { return at.grants.role(h.EnvID(), h.ID).May(needOf(def.Right)) })
+	refused := slices.DeleteFunc(slices.Clone(hosts), func(h *model.HostRow) bool {
+		return at.grants.role(h.EnvID(), h.ID).May(needOf(def.Right)) && (def.Right != model.RightExecute || at.mayExecute(r, h.EnvID(), h.ID))
+	})
 	if len(refused) > 0 {
 		what := "changing"
 		if def.Right == model.RightExecute {
-			what = "running commands, which needs the group users or admin, on"
+			what = "seeing the secrets of, and so running commands on,"
 		}
 		return &orchestrate.InUseError{Hosts: refused, Refused: model.Errorf(model.Forbidden,
 			"your groups do not allow %s %d of the %d hosts: leave them out of the selection", what, len(refused), len(hosts))}

@@ -24,9 +24,22 @@ func commandEndpoints() map[string]endpoint {
 	}
 }
 
+// mayExecute reports whether the caller may run programs on a host and see their output. Both can show every secret that the machine has,
+// also one of the organization or of another host.
+func (at scope) mayExecute(r state.Reader, envID, hostID string) bool {
+	if !at.grants.role(envID, hostID).May(auth.ReadSecret) {
+		return false
+	}
+	return at.grants.mayEverywhere(auth.ReadSecret) || at.sees(r, false).Secrets(plan.HostSecrets(r, hostID))
+}
+
 func runOnHost(c *call, tx *state.Tx, at scope, cmd model.HostCommand) (any, error) {
 	action := model.HostAction{Action: rollout.ActionCommand, HostCommand: cmd}
-	return c.startAction(tx, at, model.ActionRequest{HostAction: action}, []*model.HostRow{at.host})
+	hosts := []*model.HostRow{at.host}
+	if err := at.mayActOnAll(tx.Before(), hosts, &action); err != nil {
+		return nil, err
+	}
+	return c.startAction(tx, at, model.ActionRequest{HostAction: action}, hosts)
 }
 
 // maxAuditedCommand is how much of a command line the audit log records, in bytes.

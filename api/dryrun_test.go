@@ -22,7 +22,7 @@ var tried = map[string]string{
 	"sites.apply":      `{"site": "shop", "writes": [{"method": "POST", "path": "/organizations/acme/environments/", "body": {"name": "OfSite"}}]}`,
 	"discovery.update": `{"autoAccept": ["10.1.0.0/16"]}`, "discovery.accept": codes("", 0), "discovery.reject": codes("", 0),
 	"rollouts.start": `{"q": "name:web1", "action": "reapply"}`, "hosts.pause": `{"for": "1h"}`,
-	"hosts.patch": `{"restart": true}`, "hosts.reboot": `{}`,
+	"hosts.patch": `{"restart": true}`, "hosts.reboot": `{}`, "hosts.run": `{"argv": ["true"]}`,
 	"host.drift.waive": `{"resource": "site.conf", "for": "1h", "reason": "a test"}`, "host.drift.revoke": `{"resource": "site.conf"}`,
 	"host.drift.ask": `{"resource": "site.conf"}`, "host.drift.adopt": `{"resource": "site.conf"}`,
 	"inventory.runs.create": `{"command": "ps", "q": "name:web1"}`, "inventory.designs.load": `{"designs": [{"name": "other", "views": {"all": {"map": "doc => emit(1)"}}}]}`,

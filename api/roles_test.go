@@ -28,7 +28,7 @@ func work(r spec.Route) string {
 		return "copy"
 	case verb == "reenrol", verb == "separate", r.Name == "host.machine.token": // the token gives the host's secrets
 		return "enrol"
-	case r.Name == "host.drift.adopt": // it reads a file of the machine
+	case r.Name == "host.drift.adopt", r.Name == "hosts.run": // it reads a file of the machine
 		return "enrol"
 	case r.Name == "platforms.machines.delete":
 		return "operate"

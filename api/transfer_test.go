@@ -167,7 +167,7 @@ func inFile() map[string]string {
 		"job": "", "group": "", "quota": "", "invitation": "",
 		"machine": machine, "drift": machine, "agent": machine, "presence": machine, "agentsync": machine, "alertmark": machine, "unlisted": machine, "machinework": machine, "machinetimeline": machine,
 		"applied": work, "notapplied": work, "waiver": work, "question": work,
-		"rollout": work, "rollouthost": work, "sitefolder": own,
+		"rollout": work, "rollouthost": work, "execution": work, "sitefolder": own,
 		"change": work, "changecounter": work, "order": work, "request": work, "requestmark": work, "deferredplan": work, "deferredcounter": work, "deferredprogress": work,
 		"role": "", "membership": work, "hoststate": work, "hostcounts": work,
 		"bus": work, "delivery": work, "webhookhealth": work, "mail": work, "eventmark": work, "filelink": work,

@@ -20,7 +20,7 @@ const keptOutputAge = 7 * 24 * time.Hour
 func (v Viewer) withOutput(ro *model.RolloutRow) (status, error) {
 	s := v.load(ro)
 	if s.rows = v.permitted(s, v.MayExecute); len(s.rows) == 0 {
-		return s, model.Errorf(model.Forbidden, "output may contain secrets, so you must be in the group users or admin of a host of the rollout")
+		return s, model.Errorf(model.Forbidden, "output may contain secrets, and you may not see those of any host of the rollout: ask a member of the group users")
 	}
 	return s, nil
 }

@@ -81,7 +81,7 @@ func (s *Site) Start(tx *state.Tx, waves model.Waves, fields string) (*model.Rol
 func (s *Site) Viewer() rollout.Viewer {
 	all := func(string, string) bool { return true }
 	return rollout.Viewer{
-		State: s.DB.Local(), OrgID: s.Org, MayRead: all, MayOperate: all, Uniform: true, See: plan.SeeAll,
+		State: s.DB.Local(), OrgID: s.Org, MayRead: all, MayOperate: all, MayExecute: all, Uniform: true, See: plan.SeeAll,
 		MayEdit: func(*model.Edit) bool { return true },
 	}
 }

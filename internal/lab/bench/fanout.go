@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"fmt"
+	"io"
 	"io/fs"
 	"log/slog"
 	"net"
@@ -15,6 +16,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/muster-hq/muster/agent/resource/executables"
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
@@ -25,6 +27,8 @@ import (
 const (
 	rowCommand        = "a command to 1,000 agents until all responses are recorded, ms"
 	rowCommandChanged = "the same if every response is a new version, ms"
+	rowRun            = "muster run of true on 1,000 agents until all results are recorded, ms"
+	rowRunAlone       = "the same if the agents start no process, ms"
 	commandBar        = 6 // times a bare fan-out and reply
 )
 
@@ -64,7 +68,7 @@ func measureCommand(ctx context.Context, r *run, admin *client.Client, agents in
 	if err != nil {
 		return fmt.Errorf("start the bare fan-out: %w", err)
 	}
-	var bare, same, changing []float64
+	var bare, same, changing, process, alone []float64
 	for range pick(r, 9, 3) {
 		for _, side := range []struct {
 			samples *[]float64
@@ -73,6 +77,8 @@ func measureCommand(ctx context.Context, r *run, admin *client.Client, agents in
 			{&bare, fanOut},
 			{&same, func() error { return runOnAgents(ctx, admin, "same", agents) }},
 			{&changing, func() error { return runOnAgents(ctx, admin, "changing", agents) }},
+			{&process, func() error { return runProgram(ctx, admin, "true", agents) }},
+			{&alone, func() error { return runProgram(ctx, admin, noProcess, agents) }},
 		} {
 			began := time.Now()
 			if err := side.do(); err != nil {
@@ -83,6 +89,8 @@ func measureCommand(ctx context.Context, r *run, admin *client.Client, agents in
 	}
 	r.add(Compare(rowCommand, same, bare, AtMost(commandBar)))
 	r.add(Compare(rowCommandChanged, changing, bare, None()))
+	r.add(Compare(rowRun, process, bare, AtMost(commandBar)))
+	r.add(Compare(rowRunAlone, alone, bare, AtMost(commandBar)))
 	return nil
 }
 
@@ -98,6 +106,35 @@ func runOnAgents(ctx context.Context, admin *client.Client, command string, agen
 		}
 		return p.State != model.RunDone, nil
 	})
+}
+
+// noProcess is the name of a program that succeeds without being started.
+const noProcess = "no-process"
+
+// benchPrograms runs programs like any agent, except for noProcess. All agents share this machine, so their processes add up.
+type benchPrograms struct{ *executables.Collection }
+
+// Stream implements once.Programs.
+func (p benchPrograms) Stream(ctx context.Context, argv []string, account, script string, live io.Writer) (sys.Result, error) {
+	if argv[0] == noProcess {
+		return sys.Result{}, nil
+	}
+	return p.Collection.Stream(ctx, argv, account, script, live)
+}
+
+// runProgram runs a program on all agents through the API, and waits until all results are recorded.
+func runProgram(ctx context.Context, admin *client.Client, program string, agents int) error {
+	req := model.ActionRequest{HostAction: model.HostAction{Action: "command", HostCommand: model.HostCommand{Argv: []string{program}}}, Q: "agent-*"}
+	var ro model.Rollout
+	err := admin.Call(ctx, client.Op{Name: "rollouts.start", Params: in(), Body: req}, &ro)
+	for err == nil && ro.State == model.RolloutRunning {
+		time.Sleep(50 * time.Millisecond)
+		err = admin.Call(ctx, client.Op{Name: "rollouts.show", Params: map[string]string{"org": fleetOrg, "rollout": ro.ID}}, &ro)
+	}
+	if err == nil && ro.Counts.Succeeded != agents {
+		return fmt.Errorf("%s has not succeeded on all %d hosts: %+v", program, agents, ro.Counts)
+	}
+	return err
 }
 
 // startFanOut starts a broker, and clients that return each message, until ctx ends. The result publishes one message to all, and waits

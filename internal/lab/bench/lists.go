@@ -60,6 +60,7 @@ func listsSection() section {
 		s.rows = append(s.rows, expectedRow{l.name, AtMost(pageBar)})
 	}
 	s.rows = append(s.rows, expectedRow{rowCommand, AtMost(commandBar)}, expectedRow{rowCommandChanged, None()})
+	s.rows = append(s.rows, expectedRow{rowRun, AtMost(commandBar)}, expectedRow{rowRunAlone, AtMost(commandBar)})
 	s.rows = append(s.rows, expectedRow{rowListLarge, None()}, expectedRow{rowListMemory, None()})
 	return s
 }

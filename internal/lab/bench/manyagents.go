@@ -12,6 +12,9 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/muster-hq/muster/agent"
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/resource/executables"
+	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/internal/lab/site"
 )
@@ -19,17 +22,22 @@ import (
 // agentsPerToken keeps the enrolments below the rate of logins that one token may have.
 const agentsPerToken = 20
 
-// manyAgents are real agents without collections that run in this process. Their hosts are called agent-NUMBER.
+// manyAgents are real agents that only run programs, all in this process. Their hosts are called agent-NUMBER.
 type manyAgents struct {
-	dir     string
-	urls    []string
-	running errgroup.Group
-	cancel  context.CancelFunc
+	dir      string
+	urls     []string
+	programs benchPrograms
+	running  errgroup.Group
+	cancel   context.CancelFunc
 }
 
 // startAgents enrols and starts agents in the environment of a site.
 func startAgents(ctx context.Context, r *run, s *site.Site, count int) (*manyAgents, error) {
-	m := &manyAgents{dir: r.dir, urls: []string{s.Nodes[0].BusURL()}}
+	machine, err := sys.New(sys.Options{})
+	if err != nil {
+		return nil, err
+	}
+	m := &manyAgents{dir: r.dir, urls: []string{s.Nodes[0].BusURL()}, programs: benchPrograms{executables.New(machine, executables.Options{})}}
 	ctx, m.cancel = context.WithCancel(ctx)
 	for first := 0; first < count; first += agentsPerToken {
 		token, err := newToken(ctx, s)
@@ -67,7 +75,10 @@ func (m *manyAgents) start(ctx context.Context, token wire.EnrolToken, name stri
 	}
 	var a *agent.Agent
 	if err = agent.Enrol(ctx, folder, agent.EnrolOptions{Log: log, URLs: m.urls, Token: token, Name: name}); err == nil {
-		a, err = agent.Open(agent.Options{Log: log, State: folder.Dir, Identity: *folder.Identity, Key: folder.Key, Version: "bench", Inventory: &benchMachine{name: name}})
+		a, err = agent.Open(agent.Options{
+			Log: log, State: folder.Dir, Identity: *folder.Identity, Key: folder.Key, Version: "bench", Inventory: &benchMachine{name: name},
+			Collections: []resource.Collection{m.programs},
+		})
 	}
 	if err != nil {
 		return errors.Join(err, folder.Close())

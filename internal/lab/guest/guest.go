@@ -33,6 +33,8 @@ type Options struct {
 	OutboundOnly bool
 	// Init is the service manager.
 	Init Init
+	// Packages of Debian are installed in a layer that is built once, and that guests share.
+	Packages []string
 }
 
 // Guest is a running machine. Its methods may be called concurrently.
@@ -62,7 +64,7 @@ func Boot(t testing.TB, o Options) *Guest {
 	Require(t)
 	base, err := BaseRoot()
 	if err == nil {
-		base, err = o.Init.layers(base)
+		base, err = o.layers(base)
 	}
 	if err != nil {
 		t.Fatalf("make the guests' root: %v", err)

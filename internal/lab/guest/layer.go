@@ -90,3 +90,16 @@ func copyProxySettings(root string) {
 		}
 	}
 }
+
+// layers returns the lower directories of a guest's overlay.
+func (o Options) layers(base string) (string, error) {
+	lower, err := o.Init.layers(base)
+	if err != nil || len(o.Packages) == 0 {
+		return lower, err
+	}
+	script := `printf '#!/bin/sh\nexit 101\n' >/usr/sbin/policy-rc.d; chmod +x /usr/sbin/policy-rc.d; apt-get -q update
+apt-get -qy --no-install-recommends -o Dpkg::Options::=--force-unsafe-io install ` + strings.Join(o.Packages, " ") + `
+apt-get clean; rm -rf /usr/sbin/policy-rc.d /var/lib/apt/lists/*`
+	layers, err := withLayer(base, "packages", script)
+	return strings.TrimSuffix(layers, base) + lower, err
+}

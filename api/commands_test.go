@@ -1,0 +1,87 @@
+package api_test
+
+import (
+	"context"
+	"strings"
+	"testing"
+
+	"github.com/muster-hq/muster/api"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// failCommands makes each open execution fail, with the id of its agent as output.
+func (w *waveSite) failCommands() {
+	w.Lead()
+	for _, e := range state.List[model.ExecutionRow](w.db.Local(), model.OpenExecutions) {
+		w.Do(func(tx *state.Tx) error {
+			return agents.RecordOutcomes(tx, []agents.ExecutionOutcome{{AgentID: e.AgentID, ID: e.ID, Failure: "exit status 1", Output: "printed by " + e.AgentID}}, 1<<20)
+		})
+	}
+}
+
+func TestCommandsAndFakeLiveOutputNeedTheRightToSeeSecrets(t *testing.T) {
+	t.Parallel()
+	var w *waveSite
+	w = newWaveSite(t, 2, func(c *api.Config) {
+		c.LiveOutput = func(context.Context, string, string, string) (out model.LiveOutput, _ error) {
+			for name, id := range w.IDs {
+				out.Lines = append(out.Lines, model.LiveLines{Host: id, Text: "printed by " + name})
+			}
+			return out, nil
+		}
+	})
+	w.user("uma", model.GroupUsers, "acme")
+	w.user("audra", model.GroupAuditors, "acme")
+	w.user("hugo", model.GroupUsers, "acme/Dev/h00")
+	w.join("hugo", model.GroupReadonly, "acme")
+	w.user("rita", model.GroupAdmin, "rival")
+	const onBoth = `{"action": "command", "q": "name:h0*", "argv": ["login", "--key", "s3cret-default"]}`
+	ro := w.write("POST", inAcme+"/rollouts/_start", onBoth)
+	if got := w.lastOf("acme").Message; !strings.Contains(got, "Run login on 2 host(s): login --key ") || strings.Contains(got, "s3cret") {
+		t.Errorf("the audit record is %q", got)
+	}
+	w.failCommands()
+	for _, c := range []struct {
+		who, method, path, body string
+		status                  int
+		want, not               string
+	}{
+		{"uma", "GET", ro + "/output", "", 200, "printed by h01", "-"},
+		{"uma", "GET", ro + "/live", "", 200, `"Dev/h01"`, "-"},
+		{"hugo", "GET", ro + "/output", "", 200, "printed by h00", "h01"},
+		{"hugo", "GET", ro + "/output?host=h01", "", 200, `"groups":[]`, "printed"},
+		{"hugo", "GET", ro + "/live", "", 200, "printed by h00", "h01"},
+		{"hugo", "POST", inAcme + "/rollouts/_start", onBoth, 403, "1 of the 2 hosts", "printed"},
+		{"hugo", "PUT", waveEnv + "/hosts/h00/_run", `{"argv": ["id"]}`, 200, "Run id", "printed"},
+		{"audra", "GET", ro, "", 200, "exit status 1", "--key"},
+		{"audra", "GET", ro + "/output", "", 403, "secrets", "printed"},
+		{"audra", "GET", ro + "/live", "", 403, "secrets", "printed"},
+		{"audra", "POST", inAcme + "/rollouts/_start", onBoth, 403, "running commands", "printed"},
+		{"audra", "PUT", waveEnv + "/hosts/h00/_run", `{"argv": ["id"]}`, 403, "", "printed"},
+		{"audra", "PUT", ro + "/_retry", "", 403, "", "printed"},
+		{"audra", "POST", inAcme + "/jobs/", `{"name": "j", "action": "command", "q": "name:h0*", "arguments": {"argv": ["id"]}}`, 403, "running commands", "printed"},
+		{"rita", "GET", ro + "/output", "", 404, "", "printed"},
+		{"rita", "GET", ro + "/live", "", 404, "", "printed"},
+		{"rita", "GET", strings.Replace(ro, "acme", "rival", 1) + "/output", "", 404, "", "printed"},
+		{"rita", "GET", strings.Replace(ro, "acme", "rival", 1) + "/live", "", 404, "", "printed"},
+		{"uma", "POST", inAcme + "/jobs/", `{"name": "j", "action": "command", "q": "name:h0*", "arguments": {"argv": ["id"]}}`, 201, "argv", "printed"},
+		{"audra", "PUT", inAcme + "/jobs/j/_run", "", 403, "", "printed"},
+		{"uma", "PUT", inAcme + "/jobs/j/_run", "", 200, "", "printed"},
+		{"uma", "PUT", ro + "/_retry", "", 200, "running", "printed"},
+	} {
+		if a := w.act(c.who, c.method, c.path, c.body); a.status != c.status || !strings.Contains(a.body, c.want) || c.not != "-" && strings.Contains(a.body, c.not) {
+			t.Errorf("%s %s as %s: %d %s", c.method, c.path, c.who, a.status, a.body)
+		}
+	}
+	if log := string(model.ToJSON(w.logOf("acme"))); !strings.Contains(log, "rollouts.output.show") || !strings.Contains(log, "rollouts.live.show") {
+		t.Error("the audit log lacks that others have read the output")
+	}
+
+	w.write("POST", inAcme+"/settings/", `{"key": "orgpw", "value": "of the organization", "schema": {"secret": true}}`)
+	w.setTemplate("${orgpw}", "")
+	if a := w.act("hugo", "PUT", waveEnv+"/hosts/h00/_run", `{"argv": ["id"]}`); a.status != 403 {
+		t.Errorf("a user of the host can read a secret of the organization: %d %s", a.status, a.body)
+	}
+}
