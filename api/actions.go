@@ -198,15 +198,21 @@ func (c *call) actionHosts(view *state.View, at scope, req model.ActionRequest) 
 	return hosts, selected, nil
 }
 
+// mayAt reports whether the caller has a right at a host.
+func (at scope) mayAt(r state.Reader, h *model.HostRow, right model.Right) bool {
+	if right == model.RightExecute {
+		return at.mayExecute(r, h.EnvID(), h.ID)
+	}
+	return at.grants.role(h.EnvID(), h.ID).May(needOf(right))
+}
+
 // mayActOnAll checks the caller's right to do an action on each host. Errors: Forbidden, Invalid.
 func (at scope) mayActOnAll(r state.Reader, hosts []*model.HostRow, a *model.HostAction) error {
 	def, err := rollout.ActionNamed(a.Action)
 	if err != nil {
 		return err
 	}
-	refused := slices.DeleteFunc(slices.Clone(hosts), func(h *model.HostRow) bool {
-		return at.grants.role(h.EnvID(), h.ID).May(needOf(def.Right)) && (def.Right != model.RightExecute || at.mayExecute(r, h.EnvID(), h.ID))
-	})
+	refused := slices.DeleteFunc(slices.Clone(hosts), func(h *model.HostRow) bool { return at.mayAt(r, h, def.Right) })
 	if len(refused) > 0 {
 		what := "changing"
 		if def.Right == model.RightExecute {

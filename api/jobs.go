@@ -43,7 +43,7 @@ func scopeOfActor(r state.Reader, m model.JobActor, orgID string) (at scope, ok 
 // ActorMay reports whether a user or key has a right at a host now, for work that outlasts its request.
 func ActorMay(r state.Reader, m model.JobActor, h *model.HostRow, right model.Right) bool {
 	at, ok := scopeOfActor(r, m, h.OrgID)
-	return ok && at.grants.role(h.EnvID(), h.ID).May(needOf(right))
+	return ok && at.mayAt(r, h, right)
 }
 
 // JobWorld returns the world in which jobs run with the rights that their actors have in the API.
