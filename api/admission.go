@@ -136,6 +136,11 @@ func (a admittedPlatforms) Objects(ctx context.Context, r state.Reader, p *model
 	return fromPlatform(ctx, func() ([]model.PlatformObject, error) { return a.platforms.Objects(ctx, r, p) })
 }
 
+// DHCP implements Platforms.
+func (a admittedPlatforms) DHCP(ctx context.Context, r state.Reader, p *model.PlatformRow) (model.DHCPConfig, error) {
+	return fromPlatform(ctx, func() (model.DHCPConfig, error) { return a.platforms.DHCP(ctx, r, p) })
+}
+
 // DeleteOrphan implements Platforms.
 func (a admittedPlatforms) DeleteOrphan(ctx context.Context, r state.Reader, p *model.PlatformRow, id string, dryRun bool) error {
 	return onPlatform(ctx, func() error { return a.platforms.DeleteOrphan(ctx, r, p, id, dryRun) })

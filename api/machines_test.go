@@ -89,6 +89,10 @@ func (fakeMachines) Objects(_ context.Context, r state.Reader, p *model.Platform
 	return all, nil
 }
 
+func (fakeMachines) DHCP(context.Context, state.Reader, *model.PlatformRow) (model.DHCPConfig, error) {
+	return model.DHCPConfig{Nodes: []string{"10.0.0.5:8069"}, Servers: []model.DHCPLines{{Name: "dnsmasq", Place: "in dnsmasq.conf", Lines: "dhcp-boot=ipxe"}}}, nil
+}
+
 func (fakeMachines) DeleteOrphan(context.Context, state.Reader, *model.PlatformRow, string, bool) error {
 	return nil
 }

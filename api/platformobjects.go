@@ -25,6 +25,8 @@ type Platforms interface {
 	Check(ctx context.Context, tx *state.Tx, hostID string, rendered func()) error
 	// Objects lists the machines, disks and images of a platform.
 	Objects(ctx context.Context, r state.Reader, p *model.PlatformRow) ([]model.PlatformObject, error)
+	// DHCP returns the lines for the DHCP server of a platform whose machines boot from the network. Error: Conflict.
+	DHCP(ctx context.Context, r state.Reader, p *model.PlatformRow) (model.DHCPConfig, error)
 	// DeleteOrphan deletes an object that nothing uses from a platform.
 	DeleteOrphan(ctx context.Context, r state.Reader, p *model.PlatformRow, id string, dryRun bool) error
 	// Orphan returns a machine that a host can adopt.
@@ -37,6 +39,7 @@ const consoleLines = 20
 func platformObjectEndpoints() map[string]endpoint {
 	return map[string]endpoint{
 		"platforms.machines.list": reading(auth.Read, noSecrets, listPlatformObjects),
+		"platforms.dhcp.show":     reading(auth.Read, noSecrets, showDHCP),
 		"platforms.machines.delete": {need: auth.Operate, secrets: noSecrets, prepare: deleteOrphan, write: func(*call, *state.Tx, scope) (any, error) {
 			return nil, nil // the transaction holds the audit record
 		}},
@@ -148,6 +151,17 @@ func listPlatformObjects(c *call, r state.Reader, at scope) (any, error) {
 		}
 		return !at.machineRole(r, o.Instance).May(auth.Read)
 	})), err
+}
+
+func showDHCP(c *call, r state.Reader, at scope) (any, error) {
+	p, err := namedPlatform(c, r, at)
+	if err != nil {
+		return nil, err
+	}
+	if c.srv.cfg.Platforms == nil {
+		return nil, model.Errorf(model.Conflict, "this server has no drivers, so no machine boots from it")
+	}
+	return c.srv.cfg.Platforms.DHCP(c.req.Context(), r, p)
 }
 
 func deleteOrphan(c *call) error {

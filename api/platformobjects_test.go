@@ -25,6 +25,7 @@ func TestAdoptedMachineIsOperatedAndNotAdoptedTwice(t *testing.T) {
 		{"PUT", at + "new/machine/_reboot", "", 202, ""},
 		{"PUT", at + "new/machine/_reboot", "", 409, "at step reboot"},
 		{"PUT", at + "stopped/machine/_reboot", "", 409, "must be RUNNING"},
+		{"GET", inAcme + "/platforms/vms/dhcp", "", 200, "dhcp-boot"},
 		{"DELETE", inAcme + "/platforms/vms/machines/lost", "", 204, ""},
 		{"DELETE", inAcme + "/platforms/vms", "", 409, ""},
 	})

@@ -114,6 +114,8 @@ type Booter interface {
 	// Boot returns the iPXE script that starts the installer, which is secret. It changes nothing. The caller decides whether
 	// the machine gets the script.
 	Boot(ctx context.Context, c Call, s Spec, r BootRequest) ([]byte, error)
+	// DHCP returns the lines with which DHCP servers send machines to the boot service at an address.
+	DHCP(service netip.AddrPort) model.DHCPConfig
 }
 
 // Defaults is what a driver adds to a new platform (contract section 2.1, default). What the document has already stays.

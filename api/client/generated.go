@@ -2997,6 +2997,13 @@ func (c *Client) ListPlatformObjects(ctx context.Context, org string, plat strin
 	return items[model.PlatformObject](ctx, c.request("platforms.machines.list", "", opts, org, plat))
 }
 
+// GetDHCPConfig returns the lines with which a DHCP server sends the machines of a PXE platform to the cluster.
+//
+//	GET /organizations/{org}/platforms/{plat}/dhcp
+func (c *Client) GetDHCPConfig(ctx context.Context, org string, plat string, opts ...Option) (model.DHCPConfig, error) {
+	return result[model.DHCPConfig](ctx, c.request("platforms.dhcp.show", "", opts, org, plat))
+}
+
 // DeleteOrphan deletes an object of a platform if it is an orphan.
 //
 //	DELETE /organizations/{org}/platforms/{plat}/machines/{id}

@@ -66,6 +66,8 @@ func own() []Section {
 			{Name: "platforms.machines.list", Method: GET, Path: "{O}/platforms/{plat}/machines/", Status: 200,
 				Response: listOf[model.PlatformObject](),
 				Func:     "ListPlatformObjects", Doc: "returns the machines and disks on a platform, and whom they belong to."},
+			{Name: "platforms.dhcp.show", Method: GET, Path: "{O}/platforms/{plat}/dhcp", Status: 200, Response: jsonOf[model.DHCPConfig](),
+				Func: "GetDHCPConfig", Doc: "returns the lines with which a DHCP server sends the machines of a PXE platform to the cluster."},
 			{Name: "platforms.machines.delete", Method: DELETE, Path: "{O}/platforms/{plat}/machines/{id}", Status: 204,
 				Func: "DeleteOrphan", Doc: "deletes an object of a platform if it is an orphan."},
 			{Name: "machines.list", Method: GET, Path: "{O}/machines/", Status: 200, Response: listOf[model.Machine](),

@@ -27,6 +27,9 @@ func (d DriverQueries) BootScript(ctx context.Context, store Store, req drivers.
 	}
 	i, known := state.Find[model.InstanceRow](view, model.WithAddress(req.MAC))
 	if !known {
+		if d.Boots != nil {
+			d.Boots.Note(unknownBoot(req, time.Now()))
+		}
 		return nil, nil
 	}
 	w, awaited := orchestrate.AwaitedBoot(view, i)

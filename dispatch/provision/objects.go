@@ -119,12 +119,18 @@ func (inv inventory) find(p *model.PlatformRow, id string) (object, error) {
 			return o, nil
 		}
 	}
+	if _, physical := inv.driver.(drivers.Booter); physical {
+		return object{}, model.Errorf(model.Conflict, "platform %q has no orphans: to install one of its machines, set mac_address on a host and provision that", p.Name)
+	}
 	return object{}, model.Errorf(model.NotFound, "platform %q has nothing with the id %q: see muster platform machines", p.Name, id)
 }
 
 // Objects lists the machines, disks and images of a platform, in the order in which they can be deleted.
 func (d DriverQueries) Objects(ctx context.Context, r state.Reader, p *model.PlatformRow) ([]model.PlatformObject, error) {
 	inv, err := d.discover(ctx, r, p, "")
+	if _, physical := inv.driver.(drivers.Booter); physical && err == nil {
+		return d.physicalMachines(ctx, r, p, inv.call)
+	}
 	var docs []model.PlatformObject
 	for _, o := range inv.objects {
 		docs = append(docs, o.doc)

@@ -32,6 +32,8 @@ type DriverQueries struct {
 	Memory *limits.Shares
 	// DialHypervisor opens a stream to the hypervisor of an agent, like drivers.Agent.Dial.
 	DialHypervisor func(ctx context.Context, a *model.Agent, vncPort int) (net.Conn, error)
+	// Boots has the unknown machines that boot from the network; it may be nil.
+	Boots BootNetwork
 	// View returns the state with all commits so far.
 	View func(ctx context.Context) (*state.View, error)
 }

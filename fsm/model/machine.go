@@ -171,6 +171,7 @@ const (
 	OwnedInUse   Ownership = "used"    // by a host, or an image by disks or a distribution
 	OwnedOrphan  Ownership = "orphan"  // made for this organization by this cluster, and no longer used
 	OwnedForeign Ownership = "foreign" // made by another cluster or by a person
+	OwnedUnknown Ownership = "unknown" // it has booted from the network, and belongs to no host
 )
 
 // PlatformObject is the document of a machine, disk or image on a platform. Not in the contract.
@@ -185,6 +186,33 @@ type PlatformObject struct {
 	Size      int64     `json:"size,omitempty"`      // bytes
 	Overlays  int       `json:"overlays,omitempty"`  // disks that depend on it
 	Adoptable bool      `json:"adoptable,omitempty"` // a host can adopt it
+
+	Boot *UnknownBoot `json:"boot,omitempty"` // of an unknown machine
+}
+
+// UnknownBoot is the last network boot of a machine that belongs to no host. All but the address and the time are its own claims.
+type UnknownBoot struct {
+	MAC      string    `json:"mac"`               // of the card that booted
+	Serial   string    `json:"serial,omitempty"`  // serial number
+	Vendor   string    `json:"vendor,omitempty"`  // manufacturer
+	Product  string    `json:"product,omitempty"` // name of the model
+	UUID     string    `json:"uuid,omitempty"`    // of its firmware
+	Firmware string    `json:"firmware" enum:"bios,uefi"`
+	Address  string    `json:"address"` // the IP address from which it asked
+	Seen     time.Time `json:"seen"`    // when it asked
+}
+
+// DHCPConfig is what a site's own DHCP server needs for machines that boot from the network.
+type DHCPConfig struct {
+	Nodes   []string    `json:"nodes"`   // the addresses of --pxe-listen; the lines name the first
+	Servers []DHCPLines `json:"servers"` // one for each kind of DHCP server
+}
+
+// DHCPLines is a part of the configuration of a DHCP server.
+type DHCPLines struct {
+	Name  string `json:"name"`  // of the server
+	Place string `json:"place"` // where the lines belong
+	Lines string `json:"lines"` // to paste
 }
 
 // LooseBool is a boolean that the published client sends as a string.

@@ -26,7 +26,8 @@ function Form({ org, environments, platforms, distributions, applications }) {
     platform: param("platform") || platforms?.[0],
     distribution: param("distribution") || distributions?.[0],
   };
-  const [value, setValue, discard] = useDraft(orgPath(org, "hosts", "new"), initial);
+  const mac = param("mac"); // of an unknown machine that has booted from the network
+  const [value, setValue, discard] = useDraft(orgPath(org, "hosts", "new") + (mac ? `/${mac}` : ""), initial);
   const choice = (pretty, names, description) => textField(pretty, { enum: names, select: true, required: true, description });
   const schema = formOf({
     ...namedFields,
@@ -37,18 +38,19 @@ function Form({ org, environments, platforms, distributions, applications }) {
       applications: { pretty: "Applications", type: "array", uniqueItems: true, items: { enum: applications } },
     }),
   });
-  const { env, ...body } = value;
+  const { env, ...entered } = value;
+  const body = mac ? { ...entered, settings: [{ key: "mac_address", value: mac }] } : entered;
   const { name, description, platform, distribution } = body;
   const request =
     validate(schema, value).length > 0 ? null : { method: "POST", path: orgPath(org, "environments", env, "hosts", ""), body };
-  const line = command("host", "create", name, { description, platform, distribution, install: body.applications?.join(","), org, env });
+  const line = command("host", "create", name, { description, platform, distribution, install: body.applications?.join(","), setting: mac ? `mac_address=${mac}` : undefined, org, env });
   const fields = (errors) => html`<${SchemaForm} schema=${schema} value=${value} onChange=${setValue} errors=${errors} />`;
   const done = () => {
     discard();
     navigate(hostURL(org, env, name, "machine"));
   };
   return html`
-    <${Card} class="single-form" title="Describe the host" note="Next you see the plan for its machine, and provision it.">
+    <${Card} class="single-form" title=${mac ? `Describe the host of ${mac}` : "Describe the host"} note="Next you see the plan for its machine, and provision it.">
       <${WriteForm} request=${request} verb="Create host" command=${line} fields=${fields} onDone=${done} />
     <//>
   `;

@@ -219,7 +219,7 @@ func siteLines(lines map[string]string, file string) {
 	for row, line := range map[string]string{
 		"access.set": "organization reset-access x", "tree.settings.list": "setting tree", "quota.show": "organization quota mine",
 		"platforms.machines.list": "platform machines x", "host.machine.adopt": "machine adopt h x -E e",
-		"platforms.images.show": "platform images x", "platforms.driver.image_parameters.show": "platform image-parameters x",
+		"platforms.dhcp.show": "platform show x --dhcp", "platforms.images.show": "platform images x", "platforms.driver.image_parameters.show": "platform image-parameters x",
 		"distributions.lock": "distribution lock x", "distributions.unlock": "distribution unlock x",
 		"applications.lock": "application lock x", "applications.unlock": "application unlock x", "jobs.run": "job run x",
 		"users.create": "user create x --new-password-file " + file, "users.password": "user password x --new-password-file " + file,

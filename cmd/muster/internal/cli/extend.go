@@ -59,6 +59,7 @@ func (n noun) extend(c *command) {
 			command{use: "images " + name, short: "List the images that a platform has", route: "platforms.images.show", list: true, columns: columns("ID", "id", "NAME", "name", "BYTES", "size", "OVERLAYS", "overlays")},
 			command{use: "image-parameters " + name, short: "List the parameters for creating an image", route: "platforms.driver.image_parameters.show", list: true,
 				columns: columns("KEY", "key", "NAME", "name", "DEFAULT", "value")})
+		addDHCPFlag(&c.sub[slices.IndexFunc(c.sub, func(sub command) bool { return sub.name() == "show" })])
 		c.sub = append(c.sub, platformCommands(name)...)
 	case "distribution":
 		c.sub[create].flags = plain(func(f *pflag.FlagSet) {
@@ -69,7 +70,7 @@ func (n noun) extend(c *command) {
 		})
 		c.sub = append(c.sub, typeCommand("flavor"))
 	case "host":
-		c.alias = "hosts"
+		c.alias, c.sub[create].flags = "hosts", plain(settingFlag)
 		c.sub[slices.IndexFunc(c.sub, func(sub command) bool { return sub.name() == "show" })].send = showHost
 		c.sub = slices.Concat(c.sub, hostCommands(), hostActions(), patchCommands(), fleetHostCommands(), pendingCommands())
 	case "file":

@@ -151,7 +151,7 @@ func (n noun) write(verb string) func(s *session) error {
 		if err != nil {
 			return err
 		}
-		if n.Files && verb == "create" {
+		if verb == "create" {
 			if err := s.addDriverAndSettings(doc); err != nil {
 				return err
 			}

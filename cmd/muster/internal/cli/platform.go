@@ -3,8 +3,10 @@ package cli
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"path"
 	"slices"
+	"strings"
 
 	"github.com/spf13/pflag"
 
@@ -31,6 +33,14 @@ func (s *session) printPlatformObjects(objects []model.PlatformObject) error {
 		}
 		rows = append(rows, row)
 	}
+	if i := slices.IndexFunc(objects, func(o model.PlatformObject) bool { return o.Boot != nil }); i >= 0 {
+		err := s.printList(rows, columns("MAC", "name", "STATUS", "status", "HOST", "host", "SERIAL", "boot.serial", "VENDOR", "boot.vendor",
+			"PRODUCT", "boot.product", "FIRMWARE", "boot.firmware", "SEEN", "boot.seen"))
+		if s.tabular() {
+			s.note("to install an unknown machine: muster host create NAME --platform %s --distribution NAME --setting mac_address=%s", s.args[0], objects[i].ID)
+		}
+		return err
+	}
 	return s.printList(rows, columns("NAME", "name", "KIND", "kind", "STATUS", "status", "HOST", "host", "BYTES", "size", "ID", "id"))
 }
 
@@ -50,12 +60,52 @@ func listPlatformObjects(s *session, op client.Op) error {
 	return s.printPlatformObjects(all)
 }
 
+// addDHCPFlag lets the command that shows a platform print the lines for DHCP servers instead.
+func addDHCPFlag(show *command) {
+	show.flags = func(f *pflag.FlagSet) {
+		f.Bool("dhcp", false, "with the driver pxe: print the lines for your own DHCP server (dnsmasq, ISC dhcpd, Kea)")
+	}
+	cols := show.columns
+	show.send = func(s *session, op client.Op) error {
+		dhcp := s.on("dhcp")
+		if dhcp {
+			op = client.Op{Name: "platforms.dhcp.show", Params: op.Params}
+		}
+		var whole json.RawMessage
+		if err := s.cl.Call(s.ctx, op, &whole); err != nil {
+			return err
+		}
+		if !dhcp || !s.tabular() {
+			return s.printOne(whole, cols)
+		}
+		return s.printDHCP(whole)
+	}
+}
+
+func (s *session) printDHCP(answer []byte) error {
+	var doc model.DHCPConfig
+	if err := json.Unmarshal(answer, &doc); err != nil {
+		return fmt.Errorf("reading the lines: %w", err)
+	}
+	var parts []string
+	for _, server := range doc.Servers {
+		parts = append(parts, fmt.Sprintf("# %s: %s\n%s", server.Name, server.Place, server.Lines))
+	}
+	_, err := fmt.Fprint(s.w, strings.Join(parts, "\n"))
+	if len(doc.Nodes) > 1 {
+		s.note("the lines name %s; you can also name %s", doc.Nodes[0], strings.Join(doc.Nodes[1:], " or "))
+	}
+	return err
+}
+
 // platformCommands returns the commands for what exists on a platform. name is the argument that names the platform.
 func platformCommands(name string) []command {
 	return []command{
 		{use: "machines " + name, short: "List the machines, disks and images on a platform, and whose they are", route: "platforms.machines.list", send: listPlatformObjects,
 			long: "STATUS is used (by a host; an image by disks or a distribution), orphan (made by this cluster for this organization, and\n" +
-				"no longer used) or foreign (made by another cluster or a person). Nothing is deleted automatically.",
+				"no longer used) or foreign (made by another cluster or a person). Nothing is deleted automatically.\n\n" +
+				"With the driver pxe, STATUS is used, or unknown for a machine that has booted from the network in the last 7 days and\n" +
+				"belongs to no host. Its serial number, vendor and product are its own claims.",
 			example: "  muster platform machines lab -O acme\n  muster platform machines lab -o wide"},
 		{use: "clean " + name, short: "Delete the orphaned machines, disks and images of a platform", route: "platforms.machines.list", send: cleanPlatform,
 			long: "Lists the orphans, asks, and deletes them with their data. Machines that were forgotten, or created after the backup\n" +

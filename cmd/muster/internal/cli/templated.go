@@ -16,7 +16,7 @@ func settingFlag(f *pflag.FlagSet) {
 	f.StringArray("setting", nil, "KEY=VALUE of a setting that is a string and no secret; may be repeated")
 }
 
-// addDriverAndSettings applies --driver and --setting to the document of a new platform or distribution.
+// addDriverAndSettings applies --driver and --setting to the document of a new object.
 func (s *session) addDriverAndSettings(doc map[string]any) error {
 	flags := s.cmd.Flags()
 	if flags.Changed("driver") {

@@ -28,6 +28,9 @@ func (d *duties) recordConsoles(ctx context.Context, _ *cluster.Lead, n *cluster
 
 // answer implements cluster.Config.HandleQuery.
 func (d *duties) answer(ctx context.Context, question []byte) ([]byte, error) {
+	if q := (bootQuestion{}); json.Unmarshal(question, &q) == nil && q != (bootQuestion{}) {
+		return q.answer(&d.boots)
+	}
 	var q consoleQuestion
 	if json.Unmarshal(question, &q) != nil || q.Host == "" {
 		return d.relay.answer(ctx, question)

@@ -47,6 +47,7 @@ type duties struct {
 	streams *stream.Switch // set before opened is closed
 
 	platformMemory *limits.Shares
+	boots          provision.BootList
 
 	installs func(n *cluster.Node) installs
 	consoles atomic.Pointer[console.Recorder] // while this node leads
@@ -255,6 +256,7 @@ func (d *duties) queries(n *cluster.Node) provision.DriverQueries {
 		Drivers: d.cfg.machines(), MachineToken: d.cfg.enrolTokens().MachineToken,
 		Addresses: func() (string, []string) { return d.installs(n).addresses() },
 		ClusterID: n.ClusterID, View: n.View, Reach: d.cfg.reachOf, Memory: d.platformMemory, DialHypervisor: d.dialHypervisor,
+		Boots: bootNetwork{n, &d.boots},
 	}
 }
 

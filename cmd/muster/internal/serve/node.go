@@ -275,7 +275,7 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 	installs := m.installs(n)
 	machines := duties.queries(n)
 	sessions, err := m.serveSessions(run, c, duties.streams)
-	if err = errors.Join(err, m.serveBoot(run, c, machines)); err != nil {
+	if err = errors.Join(err, m.serveBoot(run, c, machines, bootNetwork{n, &duties.boots})); err != nil {
 		return nil, errors.Join(err, c.shutdown(ctx))
 	}
 	rest, err := api.New(api.Config{
@@ -290,7 +290,8 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 	if err != nil {
 		return nil, errors.Join(err, c.shutdown(ctx))
 	}
-	h := withBusAuth(installs.handler(withWeb(rest.Handler(), m.cfg.UIDir)), http.StripPrefix("/bus/auth", rabbitauth.Handler(policy, m.log.With("part", "bus"))))
+	iso := &bootISO{cfg: m.cfg, machines: machines}
+	h := withBusAuth(installs.handler(iso.handler(withWeb(rest.Handler(), m.cfg.UIDir))), http.StripPrefix("/bus/auth", rabbitauth.Handler(policy, m.log.With("part", "bus"))))
 	m.handler.Store(&h)
 	kept := newBackups(m.cfg, n, m.log.With("part", "snapshots"))
 	m.backups.Store(kept)

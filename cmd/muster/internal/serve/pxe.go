@@ -17,7 +17,7 @@ type pxeConfig struct{ Listen, DHCP, Dir string }
 func (c *pxeConfig) define(s *settings) {
 	s.StringVar(&c.Listen, "pxe-listen", "", "serve machines that boot from the network: HTTP at this IPv4 address and port, like 10.0.0.5:8069, and TFTP at its port 69 (default: off)")
 	s.StringVar(&c.DHCP, "pxe-dhcp", "off", "proxy: name this node to machines that boot from the network of --pxe-listen, beside the DHCP server that gives them addresses; off: that server names it")
-	s.StringVar(&c.Dir, "ipxe-dir", "/usr/lib/ipxe", "`directory` with iPXE's "+pxe.BIOSFile+" and "+pxe.UEFIFile+", for --pxe-listen")
+	s.StringVar(&c.Dir, "ipxe-dir", "/usr/lib/ipxe", "`directory` with iPXE's "+pxe.BIOSFile+" and "+pxe.UEFIFile+", for --pxe-listen, and "+pxe.ISOFile+", for /gpxe")
 	s.check(c.check)
 }
 
@@ -35,7 +35,7 @@ func (c *pxeConfig) check() error {
 }
 
 // serveBoot serves machines that boot from the network until ctx ends, if the node is configured for it.
-func (m *server) serveBoot(ctx context.Context, c *core, machines provision.DriverQueries) error {
+func (m *server) serveBoot(ctx context.Context, c *core, machines provision.DriverQueries, boots bootNetwork) error {
 	cfg := m.cfg.PXE
 	if cfg.Listen == "" {
 		return nil
@@ -49,6 +49,7 @@ func (m *server) serveBoot(ctx context.Context, c *core, machines provision.Driv
 	if err != nil {
 		return err
 	}
+	c.wg.Go(func() { boots.announce(ctx, netip.MustParseAddrPort(cfg.Listen)) })
 	c.serve(ctx, m, "the service for network boots", func() error { return service.Serve(ctx) })
 	return nil
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"log"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -53,9 +54,16 @@ type FakeRedfish struct {
 }
 
 // NewFakeRedfish starts a BMC on the loopback address until the test ends. Its machine is off.
-func NewFakeRedfish(t testing.TB) *FakeRedfish {
+func NewFakeRedfish(t testing.TB) *FakeRedfish { return NewFakeRedfishOn(t, nil) }
+
+// NewFakeRedfishOn is NewFakeRedfish with a listener, unless that is nil.
+func NewFakeRedfishOn(t testing.TB, listener net.Listener) *FakeRedfish {
 	f := &FakeRedfish{machine: Machine{Target: "None", Override: "Disabled", Mode: "Legacy", Password: Password}}
 	f.Server = httptest.NewUnstartedServer(http.HandlerFunc(f.serve))
+	if listener != nil {
+		f.Listener.Close()
+		f.Listener = listener
+	}
 	f.Config.ErrorLog = log.New(io.Discard, "", 0)
 	f.StartTLS()
 	t.Cleanup(f.Close)

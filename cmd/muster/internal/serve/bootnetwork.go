@@ -1,0 +1,160 @@
+package serve
+
+import (
+	"context"
+	"crypto/subtle"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/netip"
+	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/muster-hq/muster/cluster"
+	"github.com/muster-hq/muster/dispatch/provision"
+	"github.com/muster-hq/muster/drivers/pxe"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// bootReportEvery is the interval at which a node with --pxe-listen reports to the leader.
+const bootReportEvery = 2 * time.Second
+
+// bootQuestion gives the leader a node's report, or asks for that of all nodes.
+type bootQuestion struct {
+	Give *provision.BootReport `json:"giveBoots,omitempty"`
+	Ask  bool                  `json:"askBoots,omitempty"`
+}
+
+func (q bootQuestion) answer(list *provision.BootList) ([]byte, error) {
+	if q.Give != nil {
+		list.Merge(*q.Give, time.Now())
+		return nil, nil
+	}
+	return json.Marshal(list.Report(time.Now()))
+}
+
+// bootNetwork implements provision.BootNetwork. A machine boots only once, so each node keeps what it has seen, and repeats that to the leader.
+type bootNetwork struct {
+	n    *cluster.Node
+	list *provision.BootList
+}
+
+// Note implements provision.BootNetwork.
+func (b bootNetwork) Note(boot model.UnknownBoot) {
+	b.list.Merge(provision.BootReport{Unknown: []model.UnknownBoot{boot}}, time.Now())
+}
+
+// Report implements provision.BootNetwork.
+func (b bootNetwork) Report(ctx context.Context) (report provision.BootReport, err error) {
+	question, _ := json.Marshal(bootQuestion{Ask: true}) // a boolean cannot fail
+	answer, err := b.n.QueryLeader(ctx, question)
+	if err != nil {
+		return report, err
+	}
+	if err := json.Unmarshal(answer, &report); err != nil {
+		return report, fmt.Errorf("read the leader's response: %w", err)
+	}
+	return report, nil
+}
+
+// announce reports this node's service and its machines until ctx ends.
+func (b bootNetwork) announce(ctx context.Context, own netip.AddrPort) {
+	for tick := time.Tick(bootReportEvery); ; {
+		report := provision.BootReport{Services: []netip.AddrPort{own}, Unknown: b.list.Report(time.Now()).Unknown}
+		if question, err := json.Marshal(bootQuestion{Give: &report}); err == nil {
+			_, _ = b.n.QueryLeader(ctx, question) // the next report has all again
+		}
+		select {
+		case <-tick:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// maxISOServices is how many nodes the CD image tries.
+const maxISOServices = 7
+
+// bootISO serves /gpxe, from which ComodIT's combox downloads a CD image that boots from the cluster. The query has a secret, so the
+// request never reaches the API and its log.
+type bootISO struct {
+	cfg      config
+	machines provision.DriverQueries
+
+	mu       sync.Mutex
+	services []netip.AddrPort
+	image    []byte // for services; all downloads share it
+}
+
+// handler serves /gpxe, and passes other requests on.
+func (b *bootISO) handler(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path != "/gpxe" || r.Method != http.MethodGet && r.Method != http.MethodHead {
+			next.ServeHTTP(w, r)
+			return
+		}
+		w.Header().Set("Cache-Control", "no-store")
+		image, status, err := b.imageFor(r.Context(), r.URL.Query())
+		if err != nil {
+			http.Error(w, err.Error(), status)
+			return
+		}
+		w.Header().Set("Content-Type", "application/x-iso9660-image")
+		w.Header().Set("Content-Length", strconv.Itoa(len(image)))
+		_, _ = w.Write(image) // the client sees that it is short
+	})
+}
+
+// hasAccessKeys reports whether a query has the name and the keys of an organization.
+func hasAccessKeys(r state.Reader, q url.Values) bool {
+	org, err := lookup.OrganizationByName(r, q.Get("org_name"))
+	return err == nil && org.SecretKey != "" && q.Get("access_key") == org.AccessKey &&
+		subtle.ConstantTimeCompare([]byte(q.Get("secret_key")), []byte(org.SecretKey)) == 1
+}
+
+func (b *bootISO) imageFor(ctx context.Context, q url.Values) (image []byte, status int, err error) {
+	view, err := b.machines.View(ctx)
+	if err != nil {
+		return nil, http.StatusServiceUnavailable, errors.New("the cluster has no leader: try again")
+	}
+	if !hasAccessKeys(view, q) {
+		return nil, http.StatusForbidden, errors.New("give org_name, access_key and secret_key of an organization: see muster organization show")
+	}
+	if err := b.cfg.reachOf(q.Get("org_name")).CheckNetworkBoot(); err != nil {
+		return nil, http.StatusForbidden, err
+	}
+	report, err := b.machines.Boots.Report(ctx)
+	if err != nil {
+		return nil, http.StatusServiceUnavailable, err
+	}
+	if len(report.Services) == 0 {
+		return nil, http.StatusConflict, errors.New("no node serves machines that boot from the network: the site's operator starts one with muster server --pxe-listen")
+	}
+	image, err = b.build(report.Services[:min(len(report.Services), maxISOServices)])
+	return image, http.StatusConflict, err
+}
+
+func (b *bootISO) build(services []netip.AddrPort) ([]byte, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if slices.Equal(services, b.services) {
+		return b.image, nil
+	}
+	image, err := os.ReadFile(filepath.Join(b.cfg.PXE.Dir, pxe.ISOFile))
+	if err != nil {
+		return nil, errors.New("this node cannot read " + pxe.ISOFile + ": the site's operator installs the package ipxe, or sets --ipxe-dir")
+	}
+	if err := pxe.PatchISO(image, services); err != nil {
+		return nil, err
+	}
+	b.services, b.image = services, image
+	return image, nil
+}

@@ -1,0 +1,58 @@
+package pxe
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"net/netip"
+	"strings"
+)
+
+// ISOFile is iPXE's CD image.
+const ISOFile = "ipxe.iso"
+
+// Sizes and offsets of ISO 9660, in bytes.
+const (
+	sector       = 2048
+	rootRecord   = 16*sector + 156
+	recordExtent = 2  // in sectors
+	recordSize   = 10 // little-endian, then big-endian
+	recordName   = 33
+)
+
+// PatchISO changes iPXE's CD image so that a machine with a BIOS asks the first of the services that responds, whatever DHCP says.
+// It appends iPXE's command line to the configuration of ISOLINUX, in the unused end of that file's sector.
+func PatchISO(image []byte, services []netip.AddrPort) error {
+	invalid := errors.New(ISOFile + " is not iPXE's CD image with ISOLINUX")
+	root, size, ok := extentOf(image, rootRecord)
+	name := bytes.Index(image[root:root+size], []byte("ISOLINUX.CFG;1"))
+	if !ok || name < recordName {
+		return invalid
+	}
+	record := root + name - recordName
+	config, size, ok := extentOf(image, record)
+	var chains []string
+	for _, service := range services {
+		chains = append(chains, "chain "+ScriptURL(service))
+	}
+	line := "\n APPEND dhcp && " + strings.Join(chains, " || ") + "\n"
+	if !ok || size == 0 || size+len(line) > sector || config+sector > len(image) {
+		return invalid
+	}
+	size += copy(image[config+size:], line)
+	binary.LittleEndian.PutUint32(image[record+recordSize:], uint32(size))
+	binary.BigEndian.PutUint32(image[record+recordSize+4:], uint32(size))
+	return nil
+}
+
+// extentOf returns where the content of a directory record is, and whether that is within the image.
+func extentOf(image []byte, record int) (offset, size int, ok bool) {
+	if record+recordName > len(image) {
+		return 0, 0, false
+	}
+	start, n := int64(binary.LittleEndian.Uint32(image[record+recordExtent:]))*sector, int64(binary.LittleEndian.Uint32(image[record+recordSize:]))
+	if start+n > int64(len(image)) {
+		return 0, 0, false
+	}
+	return int(start), int(n), true
+}
