@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net"
 	"net/url"
+	"os"
 	"strconv"
 	"sync/atomic"
 	"time"
@@ -122,7 +123,9 @@ func (s *ipmiSession) login(ctx context.Context) error {
 		return drivers.Invalid(KeyAddress, "the BMC offers no encrypted session: enable its cipher suite 17 or 3")
 	}
 	if err == nil {
-		_, err = s.client.RAKPMessage1(ctx)
+		if _, err = s.client.RAKPMessage1(ctx); errors.Is(err, os.ErrDeadlineExceeded) {
+			return drivers.Unavailable(KeyUser, "the BMC ignores the login: check that it has this user")
+		}
 	}
 	if err == nil {
 		_, err = s.client.RAKPMessage3(ctx)

@@ -3,6 +3,7 @@
 package bmc
 
 import (
+	"bytes"
 	"crypto/x509"
 	"encoding/pem"
 	"fmt"
@@ -35,9 +36,14 @@ func freePort(t *testing.T) string {
 // start runs a program until the test ends.
 func start(t *testing.T, program string, args ...string) {
 	cmd := exec.CommandContext(t.Context(), program, args...)
-	cmd.Stderr = t.Output()
+	var log bytes.Buffer
+	cmd.Stderr = &log
 	must(t, cmd.Start())
-	t.Cleanup(func() { _ = cmd.Wait() })
+	t.Cleanup(func() {
+		if _ = cmd.Wait(); t.Failed() {
+			t.Log(&log)
+		}
+	})
 }
 
 // startPyghmi returns the address of pyghmi's BMC, and the commands that it has received.
@@ -75,6 +81,7 @@ func TestPowerAndBootDeviceByIPMI(t *testing.T) {
 		t.Errorf("the BMC got %s, want %s", got, want)
 	}
 	wantFinding(t, query(t, open(t, ipmiSettings(address), KeyPassword, "old-s3cret")), KeyPassword, true, "refuses this password")
+	wantFinding(t, query(t, open(t, ipmiSettings(address), KeyUser, "nobody")), KeyUser, false, "ignores the login")
 }
 
 // dropResponse relays the datagrams of one client, but for the n-th response. It sends a damaged copy before each encrypted one.
