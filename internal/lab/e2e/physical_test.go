@@ -224,9 +224,13 @@ func TestProvisioningControlsPowerAndBootDeviceOfFakeRedfish(t *testing.T) {
 	r.enrol("web1")
 	r.waitForWork("the provisioning", noWork)
 
-	for _, verb := range []string{"stop", "start", "reboot"} {
-		r.run("machine " + verb + " web1 --wait")
+	for _, verb := range []string{"stop", "start"} {
+		f.Update(func(m *bmctest.Machine) { m.CutAfter = 4 }) // the first query after the action
+		if r.run("machine " + verb + " web1 --wait"); f.Machine().CutAfter != 0 {
+			t.Errorf("no query of %s has failed", verb)
+		}
 	}
+	r.run("machine reboot web1 --wait")
 	r.run("machine destroy web1")
 	r.run("host delete web1")
 	r.waitForWork("the destruction", noWork)
