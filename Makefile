@@ -12,7 +12,7 @@ SERVER_ARCHS ?= amd64 arm64
 LONG     ?= 10m
 
 # The packages whose goroutines share memory.
-RACE ?= ./agent ./agent/inventory ./agent/journal ./agent/sys ./api ./api/auth ./cluster/... ./cmd/muster/internal/serve ./dispatch/... \
+RACE ?= ./agent ./agent/inventory ./agent/journal ./agent/session ./agent/sys ./api ./api/auth ./cluster/... ./cmd/muster/internal/serve ./dispatch/... \
 	./drivers/... ./fsm ./fsm/state ./internal/limits
 
 # Programs, tests and checks are compiled alike, so that each package is compiled once. nomsgpack drops a codec of Gin.

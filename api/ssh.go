@@ -54,16 +54,18 @@ func sshEndpoints() map[string]endpoint {
 }
 
 // hostKey returns the SSH host key of a host's machine, which is the key with which its agent enrolled. Error: Conflict.
-func hostKey(r state.Reader, hostID string) (ssh.PublicKey, error) {
-	agent, ok := state.Find[model.Agent](r, model.AgentOfHost(hostID))
-	if !ok {
+func hostKey(r state.Reader, h *model.HostRow) (ssh.PublicKey, error) {
+	agent, ok := state.Find[model.Agent](r, model.AgentOfHost(h.ID))
+	if !ok && orchestrate.IsAgentless(r, h) {
+		return nil, orchestrate.ErrAgentless(h)
+	} else if !ok {
 		return nil, model.Errorf(model.Conflict, "the machine of the host has no agent yet: wait until it has enrolled")
 	}
 	return ssh.NewPublicKey(ed25519.PublicKey(agent.PublicKey))
 }
 
 func showHostKey(_ *call, r state.Reader, at scope) (any, error) {
-	key, err := hostKey(r, at.host.ID)
+	key, err := hostKey(r, at.host)
 	if err != nil {
 		return nil, err
 	}
@@ -83,7 +85,7 @@ func (c *call) checkSession(view *state.View, at scope, account string) error {
 	if !accountName.MatchString(account) {
 		return model.Errorf(model.Invalid, "account: give the name of an account on the machine, such as root, not %.40q", account)
 	}
-	if _, err := hostKey(view, at.host.ID); err != nil {
+	if _, err := hostKey(view, at.host); err != nil {
 		return err
 	}
 	if err := inventory.Allowed(view, at.host.ID).Check(allow.Sessions); err != nil {
@@ -138,7 +140,7 @@ func (c *call) openHostSession(view *state.View, at scope, account string, clien
 	if err := c.checkSession(view, at, account); err != nil {
 		return nil, err
 	}
-	key, err := hostKey(view, at.host.ID)
+	key, err := hostKey(view, at.host)
 	if err != nil {
 		return nil, err
 	}

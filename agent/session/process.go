@@ -54,7 +54,8 @@ func (c *channel) command(line string) *exec.Cmd {
 	return cmd
 }
 
-// wait returns the exit status of a started program, as a shell reports it. When ctx ends, it hangs up, and then ends the program.
+// wait returns the exit status of a started program, as a shell reports it. When ctx ends, it hangs up. If the program ignores that,
+// it is killed with its jobs.
 func wait(ctx context.Context, cmd *exec.Cmd) int {
 	ended := make(chan struct{})
 	go func() {
@@ -64,16 +65,17 @@ func wait(ctx context.Context, cmd *exec.Cmd) int {
 	select {
 	case <-ended:
 	case <-ctx.Done():
-		hangUp(cmd.Process.Pid)
+		signalSession(cmd.Process.Pid, unix.SIGHUP, unix.SIGCONT)
 	}
-	for _, signal := range []os.Signal{syscall.SIGTERM, nil, syscall.SIGKILL} { // runuser needs a pause in which to kill its child
-		select {
-		case <-ended:
-		case <-time.After(hangupGrace):
-			if signal != nil {
-				_ = cmd.Process.Signal(signal) // it may have ended
-			}
-		}
+	select {
+	case <-ended:
+	case <-time.After(hangupGrace): // runuser then closes the session of PAM
+		signalSession(cmd.Process.Pid, unix.SIGKILL)
+	}
+	select {
+	case <-ended:
+	case <-time.After(hangupGrace):
+		_ = cmd.Process.Kill() // it may have ended
 	}
 	<-ended
 	if status, ok := cmd.ProcessState.Sys().(syscall.WaitStatus); ok && status.Signaled() {
@@ -82,16 +84,19 @@ func wait(ctx context.Context, cmd *exec.Cmd) int {
 	return cmd.ProcessState.ExitCode()
 }
 
-// hangUp sends SIGHUP to the processes of a leader's session. The kernel sends it only to the leader, and runuser does not pass it on.
-func hangUp(leader int) {
+// signalSession signals the processes of a leader's session: the kernel sends SIGHUP only to the leader, and runuser does not pass it on.
+// SIGKILL spares the leader.
+func signalSession(leader int, signals ...unix.Signal) {
 	entries, _ := os.ReadDir("/proc") // without it, wait ends the leader
 	for _, e := range entries {
 		pid, err := strconv.Atoi(e.Name())
-		if err != nil {
+		if err != nil || pid == leader && signals[0] == unix.SIGKILL {
 			continue
 		}
 		if sid, err := unix.Getsid(pid); err == nil && sid == leader {
-			_, _ = unix.Kill(pid, unix.SIGHUP), unix.Kill(pid, unix.SIGCONT) // it may have ended
+			for _, signal := range signals {
+				_ = unix.Kill(pid, signal) // it may have ended
+			}
 		}
 	}
 }

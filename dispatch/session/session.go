@@ -137,11 +137,16 @@ func (s *session) copyInput() {
 			s.end(errClientLeft)
 			return
 		}
+		held := false
 		for s.ctx.Err() == nil && s.stateOlderThan(holdAfter) {
 			select {
 			case <-time.After(checkEvery):
 			case <-s.ctx.Done():
 			}
+			held = true
+		}
+		if held { // the right may have been withdrawn meanwhile
+			s.check()
 		}
 		if s.ctx.Err() != nil {
 			return
@@ -192,9 +197,7 @@ func (s *session) watch() {
 	tick := time.NewTicker(checkEvery)
 	defer tick.Stop()
 	for s.ctx.Err() == nil {
-		if err := s.check(); err != nil {
-			s.end(err)
-		}
+		s.check()
 		select {
 		case <-tick.C:
 		case <-s.ctx.Done():
@@ -202,8 +205,15 @@ func (s *session) watch() {
 	}
 }
 
-// check returns why the session may not continue.
-func (s *session) check() (err error) {
+// check ends the session if it may not continue.
+func (s *session) check() {
+	if err := s.obstacle(); err != nil {
+		s.end(err)
+	}
+}
+
+// obstacle returns why the session may not continue.
+func (s *session) obstacle() (err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			var unreadable bool

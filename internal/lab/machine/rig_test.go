@@ -5,6 +5,7 @@
 package machine
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -41,6 +42,7 @@ type rig struct {
 	t     *testing.T
 	bin   string // directory of the programs
 	dir   string // working directory of the command muster
+	api   string // that it calls; "" is the first node
 	net   *guest.Network
 	site  *site.Site
 	guest *guest.Guest
@@ -61,18 +63,26 @@ func start(t *testing.T, serverArgs ...string) *rig {
 // startNode returns a rig without a guest. The test runs in parallel with others.
 func startNode(t *testing.T, serverArgs ...string) *rig {
 	t.Helper()
+	return startNodes(t, 1, serverArgs...)
+}
+
+// startNodes is like startNode for a cluster.
+func startNodes(t *testing.T, nodes int, serverArgs ...string) *rig {
+	t.Helper()
 	guest.Require(t)
 	t.Parallel()
 	r := &rig{t: t, bin: testenv.Programs(t), dir: t.TempDir(), net: guest.NewNetwork(t)}
 	var err error
 	r.site, err = site.Start(t.Context(), site.Config{
-		Bin: r.bin, Dir: t.TempDir(), Nodes: 1, Host: r.net.Address, Prefix: []string{"ip", "netns", "exec", r.net.Name}, Args: serverArgs,
+		Bin: r.bin, Dir: t.TempDir(), Nodes: nodes, Host: r.net.Address, Prefix: []string{"ip", "netns", "exec", r.net.Name}, Args: serverArgs,
 		Dial: func(_ context.Context, _, address string) (net.Conn, error) { return r.net.Dial(address) },
 	})
 	r.must(err)
 	t.Cleanup(func() {
 		if t.Failed() {
-			t.Logf("== node\n%s", r.site.Nodes[0].Tail())
+			for _, n := range r.site.Nodes {
+				t.Logf("== %s\n%s", n.Name, n.Tail())
+			}
 		}
 		_ = r.site.Stop()
 	})
@@ -115,7 +125,7 @@ func (r *rig) asAdministrator(args ...string) *exec.Cmd {
 	cmd := r.net.Command(append([]string{"timeout", fmt.Sprint(limit.Seconds())}, args...)...)
 	cmd.Dir = r.dir
 	cmd.Env = []string{
-		"PATH=" + r.bin + ":" + os.Getenv("PATH"), "HOME=" + r.dir, "MUSTER_API=" + r.site.Nodes[0].API(), "MUSTER_USER=admin",
+		"PATH=" + r.bin + ":" + os.Getenv("PATH"), "HOME=" + r.dir, "MUSTER_API=" + cmp.Or(r.api, r.site.Nodes[0].API()), "MUSTER_USER=admin",
 		"MUSTER_PASSWORD_FILE=" + r.site.AdminPasswordFile(), "MUSTER_ORGANIZATION=" + r.site.Org, "MUSTER_ENVIRONMENT=" + r.site.Env,
 	}
 	return cmd

@@ -1,0 +1,321 @@
+package session
+
+import (
+	"bytes"
+	"context"
+	"crypto/ed25519"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/netip"
+	"os"
+	"os/user"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/pkg/sftp"
+	"golang.org/x/crypto/ssh"
+
+	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/internal/poll"
+)
+
+func TestMain(m *testing.M) {
+	if slices.Equal(os.Args[1:], []string{Command, SFTPArgument}) {
+		_ = ServeSFTP()
+		return
+	}
+	os.Exit(m.Run())
+}
+
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
+
+func newKey() ed25519.PrivateKey {
+	_, key, _ := ed25519.GenerateKey(nil)
+	return key
+}
+
+// rig is a server, and the node's end of its stream.
+type rig struct {
+	t      *testing.T
+	cfg    config
+	node   *wire.SessionConn
+	served chan struct{}
+
+	mu     sync.Mutex
+	frames strings.Builder // kind and payload of each
+	silent bool            // the node confirms no event
+}
+
+func start(t *testing.T, change ...func(*config)) *rig {
+	t.Parallel()
+	r := &rig{t: t, served: make(chan struct{}), cfg: config{Account: "ann", UID: os.Geteuid(), Home: t.TempDir(), HostKey: newKey(), Idle: time.Hour}}
+	for _, f := range change {
+		f(&r.cfg)
+	}
+	ln := must(net.Listen("tcp", "127.0.0.1:0"))
+	defer ln.Close()
+	stream := must(net.Dial("tcp", ln.Addr().String()))
+	r.node = wire.NewSessionConn(must(ln.Accept()), func(kind wire.FrameKind, payload []byte) error {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		fmt.Fprintf(&r.frames, "<%c>%s", kind, payload)
+		if kind == wire.FrameEvent && !r.silent {
+			return r.node.Send(wire.FrameRecorded, nil)
+		}
+		return nil
+	})
+	go func() {
+		defer close(r.served)
+		_ = serve(t.Context(), stream, r.cfg)
+	}()
+	t.Cleanup(func() { <-r.served })
+	return r
+}
+
+func (r *rig) login(account string, auth ...ssh.AuthMethod) (*ssh.Client, error) {
+	key := must(ssh.NewPublicKey(r.cfg.HostKey.Public()))
+	conn, channels, requests, err := ssh.NewClientConn(r.node, "", &ssh.ClientConfig{User: account, Auth: auth, HostKeyCallback: ssh.FixedHostKey(key)})
+	if err != nil {
+		return nil, err
+	}
+	return ssh.NewClient(conn, channels, requests), nil
+}
+
+func (r *rig) recorded() string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.frames.String()
+}
+
+func (r *rig) until(what string, ok func() bool) {
+	r.t.Helper()
+	if err := poll.Wait(r.t.Context(), what, 2*time.Minute, func(context.Context) (bool, error) { return ok(), nil }); err != nil {
+		r.t.Fatalf("%v; recorded: %q", err, r.recorded())
+	}
+}
+
+func (r *rig) waitRecorded(text string) {
+	r.t.Helper()
+	r.until(text, func() bool { return strings.Contains(r.recorded(), text) })
+}
+
+func TestCommandReturnsAllOutputAndItsStatus(t *testing.T) {
+	r := start(t)
+	client := must(r.login("ann"))
+	for _, terminal := range []bool{false, true} {
+		s := must(client.NewSession())
+		if terminal && s.RequestPty("xterm", 24, 80, nil) != nil {
+			t.Fatal("no terminal")
+		}
+		out, err := s.Output("head -c 3000000 /dev/zero; exit 3")
+		if exit, _ := errors.AsType[*ssh.ExitError](err); len(out) != 3000000 || exit == nil || exit.ExitStatus() != 3 {
+			t.Errorf("terminal %t: %d bytes, %v", terminal, len(out), err)
+		}
+	}
+	if n := strings.Count(r.recorded(), "\x00"); n != 3000000 {
+		t.Errorf("%d bytes were recorded, want those of the terminal only", n)
+	}
+}
+
+func TestTerminalHasSizeModesAndLocale(t *testing.T) {
+	r := start(t)
+	s := must(must(r.login("ann")).NewSession())
+	for name, value := range map[string]string{"LD_PRELOAD": "x", "LANG": "../../tmp/x", "LC_A,B": "x", "PATH": "x"} {
+		if s.Setenv(name, value) == nil {
+			t.Errorf("%s=%s was accepted", name, value)
+		}
+	}
+	in := must(s.StdinPipe())
+	if err := errors.Join(s.Setenv("LC_TIME", "C"), s.RequestPty("vt100", 30, 100, ssh.TerminalModes{ssh.ECHO: 0}),
+		s.Start("echo $TERM $LC_TIME $(stty size); read a; stty size")); err != nil {
+		t.Fatal(err)
+	}
+	r.waitRecorded("vt100 C 30 100")
+	_ = s.WindowChange(40, 120)
+	_, _ = s.SendRequest("keepalive", true, nil) // requests are handled in order
+	_, _ = io.WriteString(in, "a password\n")
+	r.waitRecorded("40 120")
+	if got := r.recorded(); !strings.HasPrefix(got, "<r>100x30<m>exec: echo") || !strings.Contains(got, "<r>120x40") || strings.Contains(got, "password") {
+		t.Errorf("recorded %q", got)
+	}
+}
+
+func TestBackgroundJobDoesNotKeepTerminalOpen(t *testing.T) {
+	s := must(must(start(t).login("ann")).NewSession())
+	if err := errors.Join(s.RequestPty("", 0, 0, nil), s.Run("trap '' HUP; yes &")); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestNothingRunsUntilItIsRecorded(t *testing.T) {
+	r := start(t)
+	s := must(must(r.login("ann")).NewSession())
+	r.mu.Lock()
+	r.silent = true
+	r.mu.Unlock()
+	ended := make(chan error)
+	go func() { ended <- s.Run("touch ran") }()
+	r.waitRecorded("exec: touch ran")
+	_ = r.node.Send(wire.FrameEnd, nil)
+	<-r.served
+	if _, err := os.Stat(filepath.Join(r.cfg.Home, "ran")); <-ended == nil || err == nil {
+		t.Error("the command ran")
+	}
+}
+
+func TestEndKillsProgramThatIgnoresHangup(t *testing.T) {
+	r := start(t)
+	s := must(must(r.login("ann")).NewSession())
+	out := must(s.StdoutPipe())
+	var pid int
+	if err := s.Start("trap '' HUP; echo $$; while :; do sleep 1; done"); err != nil {
+		t.Fatal(err)
+	}
+	must(fmt.Fscanln(out, &pid))
+	_ = r.node.Close()
+	<-r.served
+	if syscall.Kill(pid, 0) == nil {
+		t.Error("it still runs")
+	}
+}
+
+func TestIdleSessionEndsDespiteKeepalives(t *testing.T) {
+	r := start(t, func(c *config) { c.Idle = 3 * time.Second })
+	client, err := r.login("ann")
+	r.until("the end", func() bool {
+		if err == nil {
+			_, _, err = client.SendRequest("keepalive@openssh.com", true, nil)
+		}
+		return strings.Contains(r.recorded(), "<e>it was idle for 3s")
+	})
+}
+
+func TestOtherAccountIsRefused(t *testing.T) {
+	if _, err := start(t).login("root"); err == nil {
+		t.Error("it has logged in")
+	}
+}
+
+// impostor offers one key and signs with another.
+type impostor struct {
+	ssh.Signer
+	offered ssh.PublicKey
+}
+
+func (i impostor) PublicKey() ssh.PublicKey { return i.offered }
+
+func TestOnlyListedKeyThatSignsLogsIn(t *testing.T) {
+	t.Parallel()
+	listed, second, other := must(ssh.NewSignerFromKey(newKey())), must(ssh.NewSignerFromKey(newKey())), must(ssh.NewSignerFromKey(newKey()))
+	for name, c := range map[string]struct {
+		account string
+		keys    []ssh.Signer
+		ok      bool
+	}{
+		"no key": {"ann", nil, false}, "another key": {"ann", []ssh.Signer{other}, false}, "another account": {"root", []ssh.Signer{listed}, false},
+		"listed key offered, another signs": {"ann", []ssh.Signer{impostor{other, listed.PublicKey()}, other}, false},
+		"listed key":                        {"ann", []ssh.Signer{other, listed}, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := start(t, func(c *config) {
+				c.NeedsKey, c.Keys = true, [][]byte{second.PublicKey().Marshal(), listed.PublicKey().Marshal()}
+			})
+			if _, err := r.login(c.account, ssh.PublicKeys(c.keys...)); (err == nil) != c.ok {
+				t.Fatalf("login: %v", err)
+			}
+			if c.ok {
+				r.waitRecorded("key: " + ssh.FingerprintSHA256(listed.PublicKey()))
+			}
+		})
+	}
+}
+
+func TestForwardingReachesOnlyAllowedAddresses(t *testing.T) {
+	r := start(t, func(c *config) { c.Forward = []netip.Prefix{netip.MustParsePrefix("224.0.0.0/8")} })
+	client, ln := must(r.login("ann")), must(net.Listen("tcp", "127.0.0.1:0"))
+	defer ln.Close()
+	port := strconv.Itoa(ln.Addr().(*net.TCPAddr).Port)
+	near, far := must(client.Dial("tcp", "localhost:"+port)), must(ln.Accept())
+	_, _ = io.WriteString(near, "question")
+	_ = near.(interface{ CloseWrite() error }).CloseWrite()
+	_, _ = far.Write(append(must(io.ReadAll(far)), " answered"...))
+	_ = far.Close()
+	if got := string(must(io.ReadAll(near))); got != "question answered" {
+		t.Errorf("read %q", got)
+	}
+	r.waitRecorded("forward: localhost:" + port)
+	for host, want := range map[string]ssh.RejectionReason{
+		"0.0.0.0": ssh.Prohibited, "192.0.2.1": ssh.Prohibited, "[::ffff:192.0.2.1]": ssh.Prohibited, "224.0.0.1": ssh.ConnectionFailed, // TCP has no multicast
+	} {
+		_, err := client.Dial("tcp", host+":"+port)
+		if e, _ := errors.AsType[*ssh.OpenChannelError](err); e == nil || e.Reason != want {
+			t.Errorf("%s: %v", host, err)
+		}
+	}
+	_, socket := client.Dial("unix", "/run/dbus/system_bus_socket")
+	if _, remote := client.Listen("tcp", "127.0.0.1:0"); socket == nil || remote == nil {
+		t.Errorf("a socket: %v; remote forwarding: %v", socket, remote)
+	}
+}
+
+func TestSFTPRecordsPathsButNoContent(t *testing.T) {
+	r := start(t)
+	files := must(sftp.NewClient(must(r.login("ann"))))
+	f := must(files.Create("a"))
+	must(f.Write([]byte("content")))
+	if err := errors.Join(f.Close(), files.PosixRename("a", "b"), files.Symlink("b", "c"), must(files.Open("c")).Close(), files.Remove("b")); err != nil {
+		t.Fatal(err)
+	}
+	const want = "<m>sftp<m>sftp: write a<m>sftp: posix-rename a b<m>sftp: link c to b<m>sftp: read c<m>sftp: delete b"
+	if got := r.recorded(); got != want {
+		t.Errorf("recorded %q", got)
+	}
+}
+
+func TestLauncherRefusesWhatItCannotEnforce(t *testing.T) {
+	t.Parallel()
+	me, key := must(user.Current()).Username, string(ssh.MarshalAuthorizedKey(must(ssh.NewPublicKey(newKey().Public()))))
+	for want, c := range map[string]struct {
+		keys string
+		mode os.FileMode
+		p    wire.SessionParams
+	}{
+		"<nil>":           {"# mine\n" + key, 0o644, wire.SessionParams{Account: me}},
+		"without options": {`command="true" ` + key, 0o644, wire.SessionParams{Account: me}},
+		"has no key":      {"\n", 0o644, wire.SessionParams{Account: me}},
+		"other accounts":  {key, 0o666, wire.SessionParams{Account: me}},
+		"browser":         {key, 0o644, wire.SessionParams{Account: me, Browser: true}},
+		"no account":      {key, 0o644, wire.SessionParams{Account: "--help"}},
+		"its own account": {key, 0o644, wire.SessionParams{Account: "daemon"}},
+	} {
+		l := &Launcher{Root: t.TempDir(), KeysFile: filepath.Join(t.TempDir(), "keys")}
+		must(0, errors.Join(os.WriteFile(l.KeysFile, []byte(c.keys), 0o600), os.Chmod(l.KeysFile, c.mode)))
+		if _, err := l.config(t.Context(), c.p); !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("%v, want %s", err, want)
+		}
+	}
+}
+
+func FuzzSFTP(f *testing.F) {
+	f.Add([]byte("\x00\x00\x00\x0e\x03\x00\x00\x00\x01\x00\x00\x00\x01a\x00\x00\x00\x01"))
+	f.Fuzz(func(t *testing.T, data []byte) {
+		var out bytes.Buffer
+		_ = copySFTP(&out, bytes.NewReader(data), func(string, ...any) error { return nil })
+		if !bytes.HasPrefix(data, out.Bytes()) {
+			t.Errorf("it has passed %q", out.Bytes())
+		}
+	})
+}
