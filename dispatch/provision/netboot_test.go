@@ -46,7 +46,7 @@ func newRackBeside(other *fixture, organization string) *rack {
 			return err
 		}
 		p, platformErr := orchestrate.CreatePlatform(tx, o.ID, model.Platform{Name: "rack", Driver: model.Driver{ClassName: class}})
-		_, distributionErr := orchestrate.CreateDistribution(tx, o.ID, model.Distribution{Name: "os"}, "debian")
+		_, distributionErr := orchestrate.CreateDistribution(tx, o.ID, model.Distribution{Name: "os", Files: []model.File{{Name: "preseed.cfg"}}}, "debian")
 		env := lookup.All[model.EnvironmentRow](tx, o.ID)[0]
 		h, err := orchestrate.CreateHost(tx, o.ID, env.ID, model.Host{
 			Name: "web1", Platform: new("rack"), Distribution: new("os"), Settings: []model.Setting{textSetting("mac_address", "52-54-00-00-00-0B, 52:54:00:00:00:0A")},
@@ -270,6 +270,14 @@ func TestOnlyOrganizationsThatTheSiteNamesInstallOverTheNetwork(t *testing.T) {
 			r.t.Errorf("a node that does not allow it served %q, %v", script, err)
 		}
 	})
+}
+
+func TestMissingAnswerFileIsNamedBeforeTheMachineIsTouched(t *testing.T) {
+	t.Parallel()
+	r := newRack(t)
+	if got := r.refusal(put(r.hostOwner, textSetting("kickstartName", "other.cfg"))); !strings.Contains(got, `kickstartName: the distribution has no file "other.cfg"`) {
+		t.Errorf("the request got %q", got)
+	}
 }
 
 func TestSharedPasswordGoesToNoAddressThatALowerLevelNames(t *testing.T) {

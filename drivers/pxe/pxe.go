@@ -88,11 +88,21 @@ func (d *Driver) validate(ctx context.Context, c drivers.Call, s drivers.Spec) (
 	_, firmwareErr := firmwareOf(c)
 	_, err := d.Boot(ctx, c, s, drivers.BootRequest{MAC: "52:54:00:00:00:00", Firmware: "bios", FailureURL: "http://node/failure"})
 	if err == nil {
-		if name := drivers.Text(s.Distribution.Settings, model.FlavorConfig); slices.Contains(s.Distribution.Files, name) {
-			_, err = render(ctx, s, drivers.OfDistribution, name, nil)
-		}
+		err = checkAnswerFile(ctx, s)
 	}
 	return addresses, errors.Join(addressErr, firmwareErr, err)
+}
+
+// checkAnswerFile returns an error if the installer would not get the file that its parameters name.
+func checkAnswerFile(ctx context.Context, s drivers.Spec) (err error) {
+	d := s.Distribution
+	switch name := drivers.Text(d.Settings, model.FlavorConfig); {
+	case slices.Contains(d.Files, name):
+		_, err = render(ctx, s, drivers.OfDistribution, name, nil)
+	case name != "" && strings.Contains(drivers.Text(d.Settings, model.FlavorArgs), "/files/"+url.PathEscape(name)):
+		err = drivers.Invalid(model.FlavorConfig, "the distribution has no file %.80q: add it, or name another", name)
+	}
+	return err
 }
 
 func firmwareOf(c drivers.Call) (string, error) {
