@@ -31,7 +31,7 @@ var (
 )
 
 // runTimeout includes the build of the image on a slow machine.
-const runTimeout = 15 * time.Minute
+const runTimeout = 30 * time.Minute
 
 func main() {
 	driver := flag.String("driver", "lxc", "lxc for a container, qemu for a virtual machine, or pxe for one that boots from the network")

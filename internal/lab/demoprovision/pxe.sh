@@ -2,6 +2,13 @@
 # The commands of the demonstration of PXE. The node runs with --pxe-listen and --pxe-dhcp proxy.
 export LIBVIRT_DEFAULT_URI=qemu:///system
 
+# Most of the image is empty, and an emulated machine writes slowly.
+parts=()
+for n in {0..99}; do
+	dd if=pool/debian.img of="pool/part-$n" bs=8M skip="$n" count=1 conv=sparse status=none
+	cmp -s -n 8M "pool/part-$n" /dev/zero || parts+=("$n")
+done
+
 run muster organization create acme
 run muster environment create Dev
 run muster application create -f welcome.yaml
@@ -12,7 +19,7 @@ printf '\nThe installer is a stand-in that writes a prepared Debian image. A rea
 echo '{name: debian, files: [{name: installer}]}' >debian.yaml
 # shellcheck disable=SC2016 # a template
 run muster distribution create -f debian.yaml --setting "mirror=$(cat mirror)" --setting vmlinuzPath=/vmlinuz --setting initrdPath=/initrd \
-	--setting disk=debian.img --setting 'kernelParams=console=ttyS0 quiet installer=${_urls["installer"]}'
+	--setting "parts=${parts[*]}" --setting 'kernelParams=console=ttyS0 quiet installer=${_urls["installer"]}'
 run muster file upload installer installer --distribution debian
 run muster host create web1 --platform rack --distribution debian --install welcome
 run muster setting set mac_address 52:54:00:12:34:56 --host web1

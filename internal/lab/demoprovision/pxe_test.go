@@ -29,7 +29,7 @@ const (
 	// standIn creates the distribution "debian" with the stand-in for an installer.
 	standIn = `echo '{name: debian, files: [{name: installer}]}' >debian.yaml
 		muster distribution create -f debian.yaml --setting "mirror=$(cat mirror)" --setting vmlinuzPath=/vmlinuz --setting initrdPath=/initrd \
-			--setting disk=system.img --setting 'kernelParams=console=ttyS0 quiet installer=${_urls["installer"]}'
+			--setting parts=0 --setting 'kernelParams=console=ttyS0 quiet installer=${_urls["installer"]}'
 		muster file upload installer installer --distribution debian
 		`
 	addWeb1 = `muster platform create rack --driver pxe --test
@@ -159,7 +159,7 @@ func bootSector(text string) []byte {
 func TestEmptyBIOSMachineIsInstalledOnceAndThenBootsFromItsDisk(t *testing.T) {
 	t.Parallel()
 	r := newPXERig(t, 1)
-	r.must(os.WriteFile(r.Pool+"/system.img", bootSector("the installed system runs"), 0o644))
+	r.must(os.WriteFile(r.Pool+"/part-0", bootSector("the installed system runs"), 0o644))
 	r.sh(standIn + addWeb1 + "muster machine provision web1")
 	r.until("muster machine show web1 -o json", "turn the machine on")
 	r.sh(turnOn)
@@ -179,7 +179,7 @@ func TestEmptyUEFIMachineIsInstalledOnceAndThenBootsFromItsDisk(t *testing.T) {
 		return
 	}
 	r := newPXERig(t, 1)
-	r.sh(`mformat -i pool/system.img -C -t 32 -h 64 -s 32; mmd -i pool/system.img ::EFI ::EFI/BOOT; mcopy -i pool/system.img pool/vmlinuz ::EFI/BOOT/BOOTX64.EFI
+	r.sh(`mformat -i pool/part-0 -C -t 32 -h 64 -s 32; mmd -i pool/part-0 ::EFI ::EFI/BOOT; mcopy -i pool/part-0 pool/vmlinuz ::EFI/BOOT/BOOTX64.EFI
 		sed -i "s,<os>.*</os>,<os><type machine='q35'>hvm</type><boot dev='hd'/><boot dev='network'/><loader readonly='yes' type='pflash'>/usr/share/OVMF/OVMF_CODE.fd</loader></os>,
 			s,</interface>,<rom enabled='no'/>&," metal.xml
 		` + standIn + addWeb1 + "muster machine provision web1")
