@@ -185,7 +185,7 @@ func TestEmptyUEFIMachineIsInstalledOnceAndThenBootsFromItsDisk(t *testing.T) {
 		` + standIn + addWeb1 + "muster machine provision web1")
 	r.until("muster machine show web1 -o json", "turn the machine on")
 	r.sh(turnOn)
-	r.awaitConsole(`starting Boot.* "UEFI Misc Device`)
+	r.awaitConsole("BdsDxe: starting Boot0001") // the first entry, which is the disk
 	r.sh("virsh -c qemu:///system destroy metal; grep -a snponly.efi pool/metal.log")
 	r.wantOneInstallation()
 }
