@@ -303,6 +303,8 @@ func (w *twoOrganizations) exists(t *testing.T) {
 		path := spec.Path(r.Pattern, values)
 		if r.Name == "host.instance.files.show" {
 			path += "?path=/etc/motd"
+		} else if r.HasQuery("account") {
+			path += "?account=root"
 		}
 		if a := w.ask(admin, r.Method, path, ""); a.Code != http.StatusOK && a.Code != http.StatusUpgradeRequired {
 			t.Errorf("%s %s (%s): %d %s: make it in newTwoOrganizations", r.Method, spec.Path(r.Pattern, values), r.Name, a.Code, a.Body)

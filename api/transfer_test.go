@@ -166,7 +166,7 @@ func inFile() map[string]string {
 		"platformcontext": "", "distributioncontext": "", "hostgroup": "", "orchestration": "", "webhook": "", "notification": "", "rpmmodule": "", "git": "",
 		"job": "", "group": "", "quota": "", "invitation": "",
 		"machine": machine, "drift": machine, "agent": machine, "presence": machine, "agentsync": machine, "alertmark": machine, "unlisted": machine, "machinework": machine, "machinetimeline": machine,
-		"applied": work, "notapplied": work, "waiver": work, "question": work,
+		"hostsession": work, "applied": work, "notapplied": work, "waiver": work, "question": work,
 		"rollout": work, "rollouthost": work, "execution": work, "sitefolder": own,
 		"change": work, "changecounter": work, "order": work, "request": work, "requestmark": work, "deferredplan": work, "deferredcounter": work, "deferredprogress": work,
 		"role": "", "membership": work, "hoststate": work, "hostcounts": work,

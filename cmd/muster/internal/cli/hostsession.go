@@ -20,15 +20,18 @@ func hostSessionCommand() command {
 	return command{use: "session", short: "Sessions of muster ssh and of the browser's terminal, and their recordings",
 		example: "  muster host session list --open\n  muster host session play 5c1e9a07b2d43f60\n  muster host session kill 5c1e9a07b2d43f60",
 		sub: []command{
-			{use: "list", short: "List the sessions of the last 90 days, newest first", route: "hostsessions.list", list: true,
+			{use: "list [HOST]", short: "List the sessions of the last 90 days, newest first", route: "hostsessions.list", extra: 1, list: true,
+				example: "  muster host session list --open\n  muster host session list Prod/web1",
 				long:    "List your sessions, and all on the hosts where you are in the group admin. Those of deleted hosts stay.",
 				columns: columns("ID", "id", "ENVIRONMENT", "environment", "HOST", "host", "ACCOUNT", "account", "USER", "user", "BEGAN", "began", "ENDED", "ended", "REASON", "reason"),
 				flags: func(f *pflag.FlagSet) {
-					f.String("host", "", "only those on this host, as HOST or ENVIRONMENT/HOST")
 					f.Bool("open", false, "only those that have not ended")
 					limitFlag(f)
 				},
 				request: func(s *session, op *client.Op) error {
+					if len(s.args) > 0 {
+						op.Query.Set("host", s.args[0])
+					}
 					defer op.Query.Del("order")
 					return newest(s, op)
 				}},
@@ -41,7 +44,8 @@ func hostSessionCommand() command {
 					f.Float64("speed", 1, "how many times faster than it happened")
 					f.Bool("cast", false, "print the recording as asciicast v2")
 				}},
-			{use: "kill ID", short: "End a session: your own, or any on a host that you administer", route: "hostsessions.kill", without: []string{"environment"}},
+			{use: "kill ID", short: "End a session: your own, or any on a host that you administer", route: "hostsessions.kill",
+				example: "  muster host session kill 5c1e9a07b2d43f60", without: []string{"environment"}},
 		}}
 }
 

@@ -112,9 +112,14 @@ func sshName(params map[string]string) string {
 	return strings.Join(names, "+") + sshSuffix
 }
 
+var hostKeyLine = regexp.MustCompile(`^ssh-ed25519 [A-Za-z0-9+/=]+$`)
+
 func (s *session) hostKey(params map[string]string) (string, error) {
 	var key spec.SSHHostKey
 	err := s.cl.Call(s.ctx, client.Op{Name: "host.ssh.key.show", Params: params}, &key)
+	if err == nil && !hostKeyLine.MatchString(key.Key) {
+		err = errors.New("the response has no host key: is this the API of Muster?")
+	}
 	return key.Key, err
 }
 
