@@ -37,7 +37,7 @@ func TestHostWithoutAgentIsReadyAndRefusesWhatNeedsOne(t *testing.T) {
 	try(true, "distribution create linux --flavor cloud-init --setting image=any")
 	try(true, "application create -f "+write("web.yaml", "{name: web, packages: [{name: nginx}]}"))
 	try(false, "host create win1 --platform lab --distribution win --install web -", none)
-	try(true, "host create win1 --platform lab --distribution win --label os=windows -")
+	try(true, "host create win1 --platform lab --distribution win -")
 	try(false, "host install win1 web -", none)
 	try(true, "machine provision win1 --wait -")
 	try(true, "host list -o wide -", "no-agent", "READY")
@@ -53,8 +53,10 @@ func TestHostWithoutAgentIsReadyAndRefusesWhatNeedsOne(t *testing.T) {
 	try(false, "host role create all -q * --install web", none)
 	try(true, "host role create web -q label.tier:web --install web")
 	try(false, "host label win1 tier=web -", none)
-	try(false, "host create win2 --distribution win --label tier=web -", none, "selector")
-	site := "site: s\norganization: " + info.Organization + "\nhosts:\n  " + info.Environment + "/win1: {applications: [web]}\n"
+	try(true, "host role create named -q name:shop* --install web")
+	try(false, "host create shop1 --distribution win -", none, "selector")
+	site := "site: s\norganization: " + info.Organization + "\nenvironments: {" + info.Environment + ": {}}\n" +
+		"applications: {web: {packages: [{name: nginx}]}}\nhosts:\n  " + info.Environment + "/win1: {applications: [web]}\n"
 	try(false, "apply -f "+filepath.Dir(write("site/muster.yaml", site)), none)
 	try(true, "host install web -q name:win1 --yes --wait", "skipped", none)
 	try(true, "host reapply -q name:win1 --yes --wait", "skipped", none)
@@ -62,7 +64,7 @@ func TestHostWithoutAgentIsReadyAndRefusesWhatNeedsOne(t *testing.T) {
 	try(true, "machine stop -q name:win1 --yes --wait")
 	try(true, "host list -", "no-agent", "its machine is STOPPED")
 	try(true, "machine start win1 --wait -")
-	try(true, "machine console win1 -", "login:")
+	try(true, "machine console win1 -", "Simulated machine win1")
 	try(true, "machine destroy win1 -")
 
 	// The distribution changes under a host that has an application.

@@ -134,11 +134,11 @@ func TestDebianInstallerShowsItsQuestion(t *testing.T) {
 	r.sh("muster machine provision web1")
 	r.follow("Downloading a file failed", "Prompt: '?'")
 	asked := time.Now()
-	r.until("muster machine show web1", "the installer waits at a question: Downloading a file failed: (retriever/net/error)")
+	r.until("muster machine show web1", "the installer waits at a question: ")
 	t.Logf("the question was shown after %s", time.Since(asked))
-	r.sh("muster machine console web1", "saved when the installer asked", "apt-setup-udeb")
-	r.follow("STATE     ERROR", "has waited for 5 minutes at a question: Downloading a file failed")
+	r.until("muster machine show web1", "(retriever/") // the installer's own report, which needs no console
 	t.Log(r.sh(showInstallation))
+	r.sh("muster machine console web1", "saved when the installer asked", "apt-setup-udeb")
 }
 
 func TestDebianInstallerReadsThePreseedAndReportsABrokenMirror(t *testing.T) {

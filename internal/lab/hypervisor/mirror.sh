@@ -35,7 +35,11 @@ mv root/tmp/*deb "$pool"
 chroot root dpkg-divert --quiet --rename --add /usr/sbin/update-initramfs
 ln -s /bin/true root/usr/sbin/update-initramfs
 chroot root apt-get -q -y --no-install-recommends -o Dpkg::Options::=--force-unsafe-io install linux-image-amd64 grub-pc locales busybox \
-	zstd console-setup pciutils usbutils tasksel discover laptop-detect libcurl4 openssh-server ifupdown isc-dhcp-client e2fsprogs
+	zstd console-setup pciutils usbutils tasksel discover laptop-detect libcurl4 openssh-server ifupdown isc-dhcp-client e2fsprogs \
+	debconf-i18n
+echo 'en_US.UTF-8 UTF-8' >>root/etc/locale.gen
+chroot root locale-gen
+for slow in usr/sbin/locale-gen usr/bin/setupcon; do ln -sf /bin/true "root/$slow"; done
 rm root/usr/sbin/update-initramfs
 chroot root dpkg-divert --quiet --rename --remove /usr/sbin/update-initramfs
 installed=$(ls root/lib/modules)
@@ -95,6 +99,7 @@ in-target apt-get update
 END
 stand_in lab-grub DEBIAN/postinst 'Installer-Menu-Item: 7400' 'Provides: bootable-system' 'Depends: installed-base' <<'END'
 printf 'GRUB_TIMEOUT=0\nGRUB_CMDLINE_LINUX="%s mitigations=off"\n' "$(echo $(user-params))" >>/target/etc/default/grub
+[ -b /target/dev/vda ] || mount -o bind /dev /target/dev
 in-target sh -ec 'grub-install /dev/vda; update-grub'
 END
 stand_in finish-install DEBIAN/postinst 'Installer-Menu-Item: 7800' 'Depends: bootable-system' <<'END'
