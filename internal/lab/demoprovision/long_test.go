@@ -136,7 +136,7 @@ func TestDebianInstallerShowsItsQuestion(t *testing.T) {
 	asked := time.Now()
 	r.until("muster machine show web1", "the installer waits at a question: ")
 	t.Logf("the question was shown after %s", time.Since(asked))
-	r.until("muster machine show web1", "(retriever/") // the installer's own report, which needs no console
+	r.until("muster machine show web1", "Downloading a file failed: (retriever/net/error)") // the installer's own report, which needs no console
 	t.Log(r.sh(showInstallation))
 	r.sh("muster machine console web1", "saved when the installer asked", "apt-setup-udeb")
 }
