@@ -55,7 +55,7 @@ type twoOrganizations struct {
 
 func newTwoOrganizations(t testing.TB) *twoOrganizations {
 	t.Helper()
-	s := newSite(t, func(c *api.Config) { c.Log = newLog() }, withConsoles, withAgents(&fakeAgents{files: map[string]string{"/etc/motd": "hello"}}))
+	s := newSite(t, func(c *api.Config) { c.Log = newLog() }, withConsoles, withSessions(t), withAgents(&fakeAgents{files: map[string]string{"/etc/motd": "hello"}}))
 	w := &twoOrganizations{site: s, handler: s.server.Config.Handler}
 	w.ours = names{"org": "rival", "organization": "rival", "env": "Lab", "host": "box1", "app": "tool", "plat": "mill", "dist": "bsd1", "hg": "few", "orch": "plan", "hook": "bell", "role": "own set",
 		"chan": "talk", "file": "own file", "param": "own param", "handler": "own do", "key": "own key", "mod": "own mod", "git": "own git", "svc": "ownsvc",
@@ -72,6 +72,7 @@ func newTwoOrganizations(t testing.TB) *twoOrganizations {
 	s.play([]exchange{{"POST", copies, `{"published": "node-exporter"}`, 201, ""}})
 	w.seedRival()
 	maps.Copy(w.acme, s.seedInventory())
+	maps.Copy(w.acme, s.seedSession())
 	maps.Copy(w.ours, names{"run": "-", "command": "-", "design": "-", "view": "-"})
 	w.callers = w.people()
 	w.settle(w.callers)

@@ -18,9 +18,9 @@ import (
 	"github.com/muster-hq/muster/dispatch/session"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
 // onlyNode is a store that is always current.
@@ -41,24 +41,45 @@ func dialFakeMachine(context.Context, *model.Agent, wire.SessionParams) (net.Con
 	return near, nil
 }
 
-// newSessionSite returns a site with a real relay, where web1 has an agent.
-func newSessionSite(t *testing.T) *site {
-	t.Parallel()
-	s := newSite(t, func(c *api.Config) {
+// withSessions gives a site a real relay.
+func withSessions(t testing.TB) func(*api.Config) {
+	return func(c *api.Config) {
 		relay, err := session.New(session.Config{
 			Store: onlyNode{c.Store}, Log: c.Log, Node: "n1", Dir: t.TempDir(), Limit: 1 << 30, DiskFull: func() bool { return false }, DialAgent: dialFakeMachine,
 		})
 		if c.Sessions = relay; err != nil {
 			t.Fatal(err)
 		}
-	}).seed()
-	s.update(func(tx *state.Tx) error {
-		org, _ := lookup.OrganizationByName(tx, "acme")
-		env, _ := lookup.ByName[model.EnvironmentRow](tx, org.ID, "Dev")
-		h, _ := lookup.HostByName(tx, org.ID, env.ID, "web1")
-		return state.Put(tx, &model.Agent{ID: "a", OrgID: org.ID, EnvID: env.ID, HostID: h.ID, PublicKey: rulestest.KeyOf("a")})
-	})
+	}
+}
+
+func newSessionSite(t *testing.T) *site {
+	t.Parallel()
+	s := newSite(t, withSessions(t)).seed()
+	s.seedAgent()
 	return s
+}
+
+// seedAgent gives web1 the row of an agent.
+func (s *site) seedAgent() {
+	s.update(func(tx *state.Tx) error {
+		h := acmeHost(tx, "web1")
+		return state.Put(tx, &model.Agent{ID: h.ID, OrgID: h.OrgID, EnvID: h.EnvID(), HostID: h.ID, PublicKey: rulestest.KeyOf("web1")})
+	})
+}
+
+// seedSession gives web1 an agent and an ended session, and returns the names for the routes.
+func (s *site) seedSession() names {
+	s.seedAgent()
+	l := s.mustSSH(s.admin)
+	_ = l.in.Close()
+	<-l.ended
+	if err := poll.Wait(s.t.Context(), "the end of the session", time.Minute, func(context.Context) (bool, error) {
+		return len(state.Keys[model.HostSessionRow](s.db.Local(), model.UnclosedHostSessions)) == 0, nil
+	}); err != nil {
+		s.t.Fatal(err)
+	}
+	return names{"hostsessions.recording.show:id": l.id, "hostsessions.kill:id": l.id}
 }
 
 // liveSession is a session of a test.

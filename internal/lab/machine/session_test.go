@@ -44,7 +44,7 @@ func startSessionRig(t *testing.T) *sessionRig {
 	r.bootWithService(host, r.manyUseToken())
 	debs.Use(t, r.guest)
 	r.sh(`apt-get -q update; apt-get -qy -o Dpkg::Options::=--force-unsafe-io --no-install-recommends install rsync python3 libpam-systemd
-useradd -m -s /bin/bash -G adm,mail deploy; ! command -v sshd
+useradd -m -s /bin/bash -G adm,mail deploy; test ! -e /usr/sbin/sshd; systemd-run python3 -m http.server -d /etc 8080
 nft add table inet out; nft add chain inet out out '{type filter hook output priority 0;}'; nft add rule inet out out oif eth0 tcp dport != 3128 reject`)
 	r.config = fmt.Sprintf("bus: %s\nproxy: http://%s:3128\n", r.site.Nodes[1].BusURL(), r.net.Address)
 	r.configure("")
@@ -153,9 +153,11 @@ func TestSessionsOnGuestWithoutSSHD(t *testing.T) {
 		{"standard clients", r.useStandardClients}, {"account", r.checkAccount}, {"forwarding", r.forwardPorts}, {"rights", r.checkRights},
 		{"keys", r.requireKeys}, {"upgrade and election", r.surviveFailures}, {"recording", r.recordReboot},
 	} {
-		began := time.Now()
-		step.run()
-		t.Logf("%s took %s", step.name, time.Since(began).Round(time.Millisecond))
+		t.Run(step.name, func(sub *testing.T) {
+			r.t = sub
+			defer func() { r.t = t }()
+			step.run()
+		})
 	}
 }
 
@@ -175,7 +177,7 @@ ssh -F ssh_config deploy@HOST 'cat tree/a/big; cmp - moved' < big | cmp - big`, 
 export ANSIBLE_SSH_CONTROL_PATH_DIR=$(mktemp -d) ANSIBLE_PYTHON_INTERPRETER=/usr/bin/python3; trap 'rm -r $ANSIBLE_SSH_CONTROL_PATH_DIR' EXIT
 ansible all -i HOST, -u root -m copy -a 'content=hello dest=/etc/by-ansible' | cat`, 0, "CHANGED")
 	r.expect("cat /etc/by-ansible", "hello")
-	r.client(`ssh-keygen -qt ed25519 -N '' -f other; echo "* $(cat other.pub)" > wrong
+	r.client(`ssh-keygen -qt ed25519 -N '' -f false; echo "* $(cat false.pub)" > wrong
 ssh -F ssh_config -o KnownHostsCommand=none -o UserKnownHostsFile=wrong root@HOST touch /reached`, 255, "Host key verification failed")
 	r.sh("test ! -e /reached")
 
@@ -199,7 +201,6 @@ func (r *sessionRig) checkAccount() {
 }
 
 func (r *sessionRig) forwardPorts() {
-	r.sh("systemd-run --unit web python3 -m http.server -d /etc 8080")
 	r.waitSh("ss -ltn | grep :8080")
 	r.background("muster", "ssh", "deploy@"+host, "--", "-NL", "18080:localhost:8080")
 	r.wait("the forwarded port", func() error {
@@ -217,7 +218,7 @@ func (r *sessionRig) forwardPorts() {
 func (r *sessionRig) createUser(name, group, org string) string {
 	password := r.local("password", "a long password")
 	r.muster("user", "create", name, "--new-password-file", password)
-	r.muster("group", "add", group, name, "-O", org)
+	r.client("MUSTER_ENVIRONMENT= muster group add "+group+" "+name+" -O "+org, 0)
 	return "--user " + name + " --password-file " + password
 }
 
@@ -236,16 +237,16 @@ func (r *sessionRig) checkRights() {
 		r.client("muster host session list -o json "+flags, 0, "[]")
 	}
 	r.client("muster host session play "+id+" "+user, 77, "group admin")
-	r.muster("group", "remove", "users", "uwe")
+	r.client("MUSTER_ENVIRONMENT= muster group remove users uwe", 0)
 	removed := time.Now()
 	shell.expect("lost the right")
 	r.t.Logf("the session ended %s after the user was removed", time.Since(removed))
 	r.waitSh("! pgrep -f '^sleep (1234|4321)|^-bash'; test ! -e /reached")
-	r.contains(r.muster("log", "audit", "--actor", "uwe"), "session "+id+" as deploy")
+	r.contains(r.muster("log", "audit", "--actor", "uwe", "-o", "json"), "session "+id+" as deploy")
 }
 
 func (r *sessionRig) requireKeys() {
-	r.client("ssh-keygen -qt ed25519 -N '' -f mine", 0)
+	r.client("for key in mine other; do ssh-keygen -qt ed25519 -N '' -f $key; done", 0)
 	r.guest.Put(r.t, filepath.Join(r.dir, "mine.pub"), "/etc/muster-agent/ssh-keys", 0o644)
 	r.configure("allow: [patch, sessions]\nsession-users: [deploy]\nsession-keys: /etc/muster-agent/ssh-keys\nsession-forward: [" + r.guest.Address + "/32]\n")
 	r.sh("systemctl restart muster-agent; nft flush chain inet out out")
@@ -310,5 +311,5 @@ func (r *sessionRig) recordReboot() {
 	if strings.Contains(out, "typed-in-secret") {
 		r.t.Errorf("the recording has the password:\n%s", out)
 	}
-	r.contains(r.muster("log", "audit", "--secrets"), "sessions/"+s.ID+"/recording")
+	r.client("MUSTER_ENVIRONMENT= muster log audit --secrets -o json", 0, "sessions/"+s.ID+"/recording")
 }
