@@ -134,6 +134,16 @@ func (p aptGet) simulateUpgrades(ctx context.Context, upgrades []patch.Upgrade, 
 	return p.simulateArguments(ctx, upgradeArguments([]string{"install"}, upgrades, keep))
 }
 
+// commitUpgrades keeps the marks of dependencies. apt takes a named package for one that a person wants, and would never remove it again.
 func (p aptGet) commitUpgrades(ctx context.Context, upgrades []patch.Upgrade, keep []status) error {
-	return p.run(ctx, append(apt.Get(p.lockWait), upgradeArguments([]string{"--no-remove", "install"}, upgrades, keep)...), false)
+	automatic, err := p.query(ctx, "apt-mark", "showauto", apt.NoStatusCache)
+	if err != nil {
+		return err
+	}
+	err = p.run(ctx, append(apt.Get(p.lockWait), upgradeArguments([]string{"--no-remove", "install"}, upgrades, keep)...), false)
+	if automatic == "" {
+		return err
+	}
+	_, unmarked := pkgmgr.Change(ctx, p.sys, append([]string{"apt-mark", "auto", exactNames, apt.NoStatusCache, "--"}, strings.Fields(automatic)...)...)
+	return errors.Join(err, unmarked)
 }

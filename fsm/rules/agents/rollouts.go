@@ -111,6 +111,11 @@ func EndRolloutHost(tx *state.Tx, row *model.RolloutHostRow, result model.Rollou
 			return state.Put(tx, row)
 		}
 	}
+	if result == model.RolloutSucceeded && row.State == model.RolloutFailed { // a late result has replaced the error of an expired order
+		if ro, ok := state.Get[model.RolloutRow](tx.Untracked(), row.Rollout); ok && ro.Waves.Verifies() {
+			result, reason, row.Check = model.RolloutFailed, "it has finished late, so it was not checked: retry it", model.CheckFailed
+		}
+	}
 	row.State, row.Reason, row.Ended = result, Truncate(reason, maxReason), tx.Now()
 	if result == model.RolloutFailed {
 		if ro, ok := state.Get[model.RolloutRow](tx, row.Rollout); ok {

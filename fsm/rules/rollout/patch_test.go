@@ -72,3 +72,20 @@ func TestHostThatStaysDownStopsTheNextWave(t *testing.T) {
 	s.Expect(id, "stopped", counts{Failed: 1, Pending: 1})
 	s.ExpectJSON(s.Viewer().Hosts(s.Rollout(id), model.RolloutFailed), "not back from its reboot within 15m", `"reboot":"failed"`)
 }
+
+func TestHostThatIsBackLateDoesNotSucceedUnchecked(t *testing.T) {
+	t.Parallel()
+	for soak, want := range map[string]counts{"": {Succeeded: 1}, "1m": {Failed: 1}} {
+		s := rulestest.NewSite(t, 1)
+		id := s.Act(waves{Soak: soak}, `"action": "reboot"`)
+		s.Lead()
+		order := s.Order(s.IDs["h00"], "reboot")
+		s.SetOnline("h00", false)
+		s.Advance(16 * time.Minute)
+		s.Do(func(tx *state.Tx) error { return agents.ExpireReboot(tx, order.ID) })
+		s.Reply("h00", order.ID, agents.StepOutcome{OK: true, Changed: true})
+		if got := s.Viewer().Progress(s.Rollout(id)).Counts; got != want {
+			t.Errorf("with a soak of %q: %+v", soak, got)
+		}
+	}
+}

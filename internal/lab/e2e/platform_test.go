@@ -5,6 +5,7 @@ package e2e
 import (
 	"bytes"
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -28,7 +29,12 @@ func TestDomainDeletedByHandIsReportedAndReplaced(t *testing.T) {
 	r := startOn(t, startHypervisor(t), 1)
 	old := r.provision("web1")
 	agent := r.enrol("web1")
-	r.run("machine reboot web1 --wait")
+	r.run("machine reboot web1")
+	r.waitInstance("web1", "its agent to be back")
+	if err := errors.Join(agent.Stop(), agent.Start()); err != nil {
+		t.Fatal(err)
+	}
+	r.waitInstance("web1", "RUNNING agent Up")
 	r.virsh("test", "suspend "+uuid(old))
 	r.waitInstance("web1", "PAUSED")
 	r.virsh("test", "destroy "+uuid(old))

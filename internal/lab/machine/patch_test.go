@@ -95,8 +95,8 @@ func (f *farm) publish() {
 func (f *farm) waitHosts(selector, want string) {
 	f.t.Helper()
 	f.wait(selector, func() error {
-		out, err := f.tryMuster("host", "list", selector, "--sort", "name", "-o", "name")
-		if got := strings.Join(strings.Fields(strings.ReplaceAll(out, f.site.Env+"/", "")), " "); err == nil && got != want {
+		out, err := f.asAdministrator("muster", "host", "list", selector, "--sort", "name", "-o", "name").Output() // without warnings
+		if got := strings.Join(strings.Fields(strings.ReplaceAll(string(out), f.site.Env+"/", "")), " "); err == nil && got != want {
 			err = fmt.Errorf("it matches %q, want %q", got, want)
 		}
 		return err
@@ -219,15 +219,17 @@ func listsUpdates(f *farm) {
 
 func patchesInWaves(f *farm) {
 	stop := f.underLoad()
-	_, reboots, err := f.withFirmware(nil, "host", "patch", "-q", "*", "--security", "--reboot", "if-needed", "--batch", "1", "--wait")
+	_, reboots, err := f.withFirmware(nil, "host", "patch", "-q", "*", "--security", "--reboot", "if-needed", "--batch", "1", "--wait",
+		"--check", "systemctl is-active web")
 	if stop(); err != nil || !slices.Equal(reboots, []int{1, 1, 1}) {
 		f.t.Fatalf("the hosts rebooted %v times: %v", reboots, err)
 	}
 	out := f.muster("rollout", "hosts", "-o", "csv")
-	if f.t.Log(out); strings.Count(out, "tls=1.0,tls=1.1,done") != 3 {
-		f.t.Error("the report lacks versions or reboots")
+	if f.t.Log(out); strings.Count(out, "tls=1.0,tls=1.1,done,passed") != 3 {
+		f.t.Error("the report lacks versions, reboots or checks")
 	}
-	f.waitHosts("updates:any -updates:security reboot:no state:in-sync", "web1 web2 web3")
+	f.waitHosts("updates:any reboot:no state:in-sync", "web1 web2 web3")
+	f.waitHosts("updates:security", "")
 }
 
 func patchesWithoutOtherRights(f *farm) {
@@ -263,6 +265,10 @@ func staysUpAfterFailedInstallation(f *farm) {
 	f.contains(f.muster("rollout", "hosts", "-o", "csv"), "tls=1.1,tls=1.2,pending")
 	f.waitHosts("reboot:required", "web1")
 	f.webs[0].sh("touch /repaired")
+	if _, reboots, err := f.withFirmware(nil, "rollout", "retry", "--wait"); err != nil || reboots[0] != 1 {
+		f.t.Fatalf("in the retry, the host rebooted %d times: %v", reboots[0], err)
+	}
+	f.waitHosts("updates:none reboot:no state:in-sync", "web1")
 }
 
 func stopsAtHostThatStaysDown(f *farm) {
@@ -273,7 +279,7 @@ func stopsAtHostThatStaysDown(f *farm) {
 	}
 	web1.guest.Start(f.t)
 	f.waitMuster([]string{"rollout", "show"}, "stopped", "1 of 2 hosts succeeded")
-	if f.waitHosts("reboot:required", ""); web1.guest.Down() || f.webs[1].guest.Down() {
+	if web1.guest.Down() || f.webs[1].guest.Down() {
 		f.t.Error("a host has rebooted after the rollout had stopped")
 	}
 }

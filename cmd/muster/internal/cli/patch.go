@@ -121,10 +121,10 @@ func listUpdates(s *session, op client.Op) error {
 	return err
 }
 
-// withPatching adds the versions and the reboot to the columns of a rollout's hosts, if any has them. CSV has all versions of a host in
+// withPatching adds versions, reboot and check to the columns of a rollout's hosts, if any has them. CSV has all versions of a host in
 // one cell; a table has their number.
 func (s *session) withPatching(items []json.RawMessage, cols []model.Column) ([]json.RawMessage, []model.Column, error) {
-	flat, patched := make([]json.RawMessage, len(items)), false
+	flat, patched, checked := make([]json.RawMessage, len(items)), false, false
 	for i, item := range items {
 		var h struct {
 			model.RolloutHost
@@ -145,12 +145,16 @@ func (s *session) withPatching(items []json.RawMessage, cols []model.Column) ([]
 		}
 		h.Before, h.After = strings.Join(before, " "), strings.Join(after, " ")
 		flat[i], patched = model.ToJSON(h), patched || h.Reboot != "" || h.After != ""
+		checked = checked || h.Check != ""
 	}
 	switch {
-	case !patched || !s.tabular() && s.form != "csv":
-		return items, cols, nil
-	case s.form == "csv":
-		return flat, append(cols, columns("BEFORE", "Before", "AFTER", "After", "REBOOT", "reboot")...), nil
+	case patched && s.form == "csv":
+		items, cols = flat, append(cols, columns("BEFORE", "Before", "AFTER", "After", "REBOOT", "reboot")...)
+	case patched && s.tabular():
+		items, cols = flat, append(cols, columns("UPGRADED", "Upgraded", "REBOOT", "reboot")...)
 	}
-	return flat, append(cols, columns("UPGRADED", "Upgraded", "REBOOT", "reboot")...), nil
+	if checked {
+		cols = append(cols, columns("CHECK", "check")...)
+	}
+	return items, cols, nil
 }

@@ -46,6 +46,7 @@ add_extra() {
 add_updates() {
 	mkdir "$repo-security"
 	cp "$repo/$1_$2_all.deb" "$repo-security"
+	mkdir -p /etc/apt/sources.list.d
 	rm -rf /etc/apt/sources.list.d/*
 	for dir in "$repo" "$repo-security"; do
 		cd "$dir"

@@ -19,6 +19,7 @@ add_extra() {
 
 add_updates() {
 	publish_advisory "$@"
+	mkdir -p /etc/yum.repos.d
 	rm -f /etc/yum.repos.d/*
 	printf '%s\n' '[updates]' name=updates "baseurl=file://$repo" >/etc/yum.repos.d/updates.repo
 }
