@@ -193,7 +193,7 @@ func (ex *execution) requestReboot(ctx context.Context, s step, note *rebootNote
 		return errStopping
 	}
 	if note.Boot, note.Uptime = a.clock.boot(); note.Boot == "" {
-		return errors.New("its kernel has no boot id, so the agent could not tell when it is back")
+		return errors.New("its kernel has no boot id, so the agent could not detect its return")
 	}
 	if err := ex.begin(ctx, s, note); err != nil {
 		return err
