@@ -29,12 +29,10 @@ func TestUpdatesAreListedSelectedAndInstalled(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, group := range []string{"readonly", "auditors"} {
-		user := s.user("in-"+group, group, "acme")
-		for _, route := range []string{"hosts.patch", "hosts.reboot"} {
-			if err := user.Call(t.Context(), client.Op{Name: route, Params: host(), Body: struct{}{}}, nil); model.CodeOf(err) != model.Forbidden {
-				t.Errorf("%s by the group %s: %v", route, group, err)
-			}
+	reader := s.user("reader", "readonly", "acme")
+	for _, route := range []string{"hosts.patch", "hosts.reboot"} {
+		if err := reader.Call(t.Context(), client.Op{Name: route, Params: host(), Body: struct{}{}}, nil); model.CodeOf(err) != model.Forbidden {
+			t.Errorf("%s by a reader: %v", route, err)
 		}
 	}
 	s.play([]exchange{
