@@ -3,7 +3,9 @@ package provision
 import (
 	"context"
 	"fmt"
+	"maps"
 	"net"
+	"slices"
 	"time"
 
 	"github.com/muster-hq/muster/drivers"
@@ -85,4 +87,11 @@ func checkAgentHost(r state.Reader, p *model.PlatformRow, c drivers.Call) error 
 		return model.Errorf(model.Conflict, "%s: only the platform may set this: delete it from the host, its environment and the organization", model.AgentHostKey)
 	}
 	return nil
+}
+
+// isUnusedAddress reports whether a setting gives the address of another driver to a platform that is reached through an agent.
+func (d DriverQueries) isUnusedAddress(r state.Reader, row *model.SettingRow) bool {
+	p, ok := state.Get[model.PlatformRow](r, row.Owner.ID)
+	return ok && model.IsAgentDriver(p.Document.Driver.ClassName) && row.Name != model.AgentHostKey &&
+		slices.ContainsFunc(slices.Collect(maps.Values(d.Drivers.ByClass)), func(driver drivers.Driver) bool { return driver.Describe().Connection == row.Name })
 }

@@ -190,6 +190,7 @@ func TestSettingsAndUncheckedWritesReachNoOtherHypervisor(t *testing.T) {
 		s.expectFinding("only the platform may set this", true, put(o, s.pointAt("hv2")))
 		s.expectFinding("belongs to the server", false, put(o, textSetting(keyURL, localURL)))
 	}
+	s.Refused(model.Invalid, "reached through the agent", s.as(admin, put(s.platform, textSetting(keyURL, remoteURL))))
 	s.expectFinding("opens no paths", true, s.as(admin, put(s.distribution, textSetting("image", "/etc/shadow"))))
 	s.Do(s.create(s.Org, "imported", s.pointAt("hv2")))
 	s.expectListing("imported", "set it again")

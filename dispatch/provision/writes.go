@@ -98,6 +98,9 @@ func (d DriverQueries) checkSetting(tx *state.Tx, e state.RowChange[model.Settin
 	isPath := slices.Contains(model.PathKeys(), model.Spellings(row.Name)[0])
 	switch {
 	case isUnchanged(e):
+	case row.Owner.Level == model.LevelPlatform && d.isUnusedAddress(tx.Untracked(), &row):
+		return model.Errorf(model.Invalid, "setting %q: this platform is reached through the agent in %s, whose hypervisor: in agent.yaml is the address",
+			row.Name, model.AgentHostKey)
 	case local && !admin && d.organizationCall(tx.Untracked(), row.Owner.OrgID).Reach.Local:
 		return model.Errorf(model.Forbidden, "setting %q names the server's own hypervisor, which equals root on that machine: "+
 			"only an administrator of the site may set that", row.Name)

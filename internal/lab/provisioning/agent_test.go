@@ -207,13 +207,38 @@ func TestHypervisorBehindAFirewallAppearsAndRunsContainers(t *testing.T) {
 	}
 	s.sh("muster machine destroy web1")
 	s.wait(s.leftovers)
+	s.checkPublishedClient()
 	s.checkOrderDuringSlowCopy(inNetwork, agent)
+}
+
+// checkPublishedClient does the whole cycle of web1 with the client in COMODIT_CLIENT.
+func (s *siteRig) checkPublishedClient() {
+	source := os.Getenv("COMODIT_CLIENT")
+	if source == "" {
+		s.t.Log("COMODIT_CLIENT is not set: the published client is not tried")
+		return
+	}
+	s.sh(`mkdir .comodit; ln -s ` + source + `/templates .comodit/templates
+		printf '[client]\ndefault_profile = default\n[default]\napi = %s\nusername = admin\npassword = %s\n' $MUSTER_API $(cat $MUSTER_PASSWORD_FILE) >.comoditrc`)
+	hosts := func(verb string) string {
+		return fmt.Sprintf("PYTHONPATH=%s /usr/bin/python3 -B %[1]s/comodit hosts %s acme Dev web1", source, verb)
+	}
+	s.sh(hosts("provision"))
+	s.until("muster host show web1 -o wide", "READY")
+	s.sh(hosts("show")+"; "+hosts("instance properties"), "READY", "ip.eth0")
+	for _, step := range [][2]string{{"pause", "PAUSED"}, {"resume", "RUNNING"}, {"shutdown", "STOPPED"}, {"start", "RUNNING"}, {"poweroff", "STOPPED"}} {
+		s.until("muster machine operation list -o json", "[]")
+		s.sh(hosts("instance " + step[0]))
+		s.until(hosts("instance show"), "State: "+step[1])
+	}
+	s.sh(hosts("instance delete"))
+	s.wait(s.leftovers)
 }
 
 // checkRightsOnHypervisor checks what a member of the group users may do before and after they administer the host.
 func (s *siteRig) checkRightsOnHypervisor() {
 	const asEve = "export MUSTER_USER=eve MUSTER_PASSWORD_FILE=eve.pw; "
-	s.sh("echo a-long-password >eve.pw; muster user create eve --new-password-file eve.pw; muster group add users eve")
+	s.sh("echo a-long-password >eve.pw; muster user create eve --new-password-file eve.pw; env -u MUSTER_ENVIRONMENT muster group add users eve")
 	_, _ = s.try(asEve + "muster account accept acme")
 	writes := []string{
 		"muster platform create mine --driver agent --setting agent.host=Dev/hv1",
