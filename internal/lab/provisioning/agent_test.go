@@ -194,7 +194,7 @@ func TestHypervisorBehindAFirewallAppearsAndRunsContainers(t *testing.T) {
 
 	s.must(agent.Stop())
 	s.until("muster platform machines hv1", "the hypervisor Dev/hv1 cannot be reached", "is down")
-	s.until("muster machine pause web1 || true; muster machine operation list", "Dev/hv1 cannot be reached")
+	s.until("muster machine pause web1 || true; muster host timeline web1", "Dev/hv1 cannot be reached")
 	s.must(agent.Start())
 	s.until("muster machine show web1", "PAUSED")
 	s.virsh("resume web1")
@@ -264,8 +264,9 @@ func (s *siteRig) checkOrderDuringSlowCopy(inNetwork string, agent *site.Agent) 
 	defer listener.Close()
 	go http.Serve(listener, http.FileServer(http.Dir(s.dir)))
 	s.sh(`echo '{"name": "n", "files": [{"name": "n", "path": "/n", "template": {"name": "n"}}]}' | muster application create -f -
-		printf '${n!0}' >n; muster file upload n n --application n; muster setting set n first --host hv1; muster host install hv1 n --wait
-		` + inNetwork + `tc qdisc add dev branch root tbf rate 4mbit burst 4k latency 50ms
+		printf '${n}' >n; muster file upload n n --application n; muster setting set n first --host hv1; muster host install hv1 n --wait`)
+	idle := s.fastestOrder(agent, limit)
+	s.sh(inNetwork + `tc qdisc add dev branch root tbf rate 4mbit burst 4k latency 50ms
 		muster distribution create large --setting image=http://` + listener.Addr().String() + `/large.img --setting image.checksum=` + s.checksum(s.dir+"/large.img") + `
 		muster host create web2 --platform hv1 --distribution large; muster machine provision web2`)
 	sent := func() (n int) {
@@ -274,21 +275,27 @@ func (s *siteRig) checkOrderDuringSlowCopy(inNetwork string, agent *site.Agent) 
 		return n
 	}
 	s.wait(func() error { return lacks(fmt.Sprint(sent() > 1<<20), "true") })
+	before, began := sent(), time.Now()
+	during := s.fastestOrder(agent, idle+200*time.Millisecond)
+	rate := float64(sent()-before) * 8 / 1e6 / time.Since(began).Seconds()
+	if s.t.Logf("an order took %s on the idle link, and %s during a copy at %.1f Mbit/s", idle, during, rate); during > idle+200*time.Millisecond || rate < 2 {
+		s.t.Error("want an order that is at most 200 ms late while the link is busy")
+	}
+}
+
+// fastestOrder returns the shortest time from a write to its effect on the machine: of 5 attempts, or up to 50 until one is within want.
+func (s *siteRig) fastestOrder(agent *site.Agent, want time.Duration) time.Duration {
 	c, err := s.site.Client(0)
 	s.must(err)
-	before, began := sent(), time.Now()
 	var took []time.Duration
-	for len(took) < 5 || len(took) < 50 && slices.Min(took) > 200*time.Millisecond {
-		value, asked := fmt.Sprint("v", len(took)), time.Now()
+	for len(took) < 5 || len(took) < 50 && slices.Min(took) > want {
+		value, asked := rand.Text(), time.Now()
 		_, err := c.UpdateHostSetting(s.t.Context(), "acme", "Dev", "hv1", "n", model.Setting{Key: "n", Value: model.ToJSON(value)})
 		s.must(err)
 		s.wait(func() error { return lacks(s.read(agent.Root+"/n"), value) })
 		took = append(took, time.Since(asked))
 	}
-	rate := float64(sent()-before) * 8 / 1e6 / time.Since(began).Seconds()
-	if s.t.Logf("at %.1f Mbit/s, orders took %v", rate, took); slices.Min(took) > 200*time.Millisecond || rate < 2 {
-		s.t.Error("want an order within 200 ms while the link is busy")
-	}
+	return slices.Min(took)
 }
 
 func TestStreamsWorkWithRabbitMQOnceAgentsReachANode(t *testing.T) {
