@@ -124,7 +124,7 @@ func TestCommandsShowBoundedOutputAndLeaveTheHostAlone(t *testing.T) {
 	t.Parallel()
 	r := startSite(t, site.Config{Nodes: 1})
 	r.startHosts(3)
-	r.application(json.RawMessage(`{"name": "db", "parameters": [{"key": "password", "value": "hunter2hunter2", "schema": {"type": "string", "secret": true}}],
+	r.application(json.RawMessage(`{"name": "db", "parameters": [{"name": "Password", "key": "password", "value": "hunter2hunter2", "schema": {"type": "string", "secret": true}}],
 		"files": [{"name": "f", "path": "/f", "mode": "644"}]}`), map[string]string{"f": "${password}"})
 	for _, host := range []string{"h00", "h01", "h02"} {
 		r.install(host, "db")
@@ -141,7 +141,7 @@ func TestCommandsShowBoundedOutputAndLeaveTheHostAlone(t *testing.T) {
 	r.expectMuster(0, 3, "run h00 -- false", "exit status 1")
 	r.expectMuster(0, 3, "run h00 -- no-such-program", "not run: no-such-program is not installed")
 	r.expectMuster(0, 0, "run h00 h01 -o csv -- echo $HOME", "production/h01,succeeded,0,,", "$HOME")
-	r.expectMuster(0, 0, "log audit list", "Run echo on 2 host(s): echo '$HOME'")
+	r.expectMuster(0, 0, "log audit", "Run echo on 2 host(s): echo '$HOME'")
 
 	p := r.shell("h00", "printf 'first hunter2'; sleep 1; echo hunter2; "+untilGo+`; printf 'last\033[2J'`).prints("production/h00: first ")
 	r.putFile("root-h00/go", "")

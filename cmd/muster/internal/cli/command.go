@@ -154,6 +154,9 @@ func (c command) params() []string {
 // ofScope reports whether a path parameter is the organization or the environment, which most commands need.
 func ofScope(param string) bool { return param == "org" || param == "env" }
 
+// flagOfBody is the annotation of a flag that is not sent as the query parameter with its name.
+const flagOfBody = "body"
+
 // flagNeeded is the annotation of a required flag, for which there is no variable and no default in the login.
 const flagNeeded = "needed"
 
@@ -362,7 +365,7 @@ func (s *session) fill(op *client.Op, args []string) error {
 		op.Query.Set("obfuscate", "true")
 	}
 	s.eachGiven(func(f *pflag.Flag) {
-		if name := strings.ReplaceAll(f.Name, "-", "_"); route.HasQuery(name) {
+		if name := strings.ReplaceAll(f.Name, "-", "_"); route.HasQuery(name) && f.Annotations[flagOfBody] == nil {
 			op.Query.Set(name, f.Value.String())
 		}
 	})

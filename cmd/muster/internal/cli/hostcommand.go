@@ -42,6 +42,7 @@ func hostCommand() command {
 			f.String("script", "", "run this `FILE`, which begins with #!; - is standard input")
 			f.String("as", "", "run it as this `ACCOUNT`, instead of root")
 			f.String("limit", "30m", "kill it with its process group after this `TIME`")
+			_ = f.SetAnnotation("limit", flagOfBody, []string{}) // lists of hosts have a limit, too
 			f.String("expires", "10m", "offline hosts may join for this `TIME` after the last wave, up to 7d")
 			f.Bool("stream", false, "show lines as they are printed, each with its host")
 			f.Bool("wait", false, "also wait for hosts that are offline")
