@@ -126,6 +126,9 @@ func giveUp(why func(*model.RolloutHostRow) string) func(*state.Tx, *model.Rollo
 // nextExecutions decides the next step of an action that executes. Once only hosts remain that cannot begin, they have a limited time.
 func (w World) nextExecutions(r state.Reader, s status) step {
 	ro, pending := *s.RolloutRow, s.in(model.RolloutPending)
+	if ro.Halt == model.RolloutStopped { // the others wait for a resume
+		pending = s.where(s.retries)
+	}
 	if len(pending) == 0 {
 		return step{}
 	}
@@ -147,7 +150,7 @@ func (w World) nextExecutions(r state.Reader, s status) step {
 	switch {
 	case next.rollout != nil || !next.at.IsZero():
 		return next
-	case ro.Expires.IsZero() && len(ready) == 0 && ro.Halt == "" && !(ro.InWaves() && s.has(model.RolloutRunning)):
+	case ro.Expires.IsZero() && len(ready) == 0 && !(ro.InWaves() && s.has(model.RolloutRunning)):
 		ro.Expires = r.Now().Add(s.action.execution(ro.Action).Expires)
 		return step{rollout: &ro}
 	}

@@ -111,6 +111,20 @@ func TestOfflineHostsExpireAfterTheLastWave(t *testing.T) {
 	s.Expect(id, "failed", counts{Succeeded: 2, Failed: 1})
 }
 
+func TestRetryOfAnOfflineHostExpiresInAStoppedRollout(t *testing.T) {
+	t.Parallel()
+	s := rulestest.NewSite(t, 2)
+	id := s.Act(waves{Batch: "1"}, runTrue)
+	e := executionOn(s, id, "h00")
+	expectGrant(s, "h00", e, "a", true)
+	expectGrant(s, "h00", e, "b", false)
+	s.Expect(id, "stopped", counts{Failed: 1, Pending: 1})
+	s.SetOnline("h00", false)
+	s.Expect(control(s, id, rollout.VerbRetry), "running", counts{Pending: 2})
+	s.Advance(11 * time.Minute)
+	s.Expect(id, "stopped", counts{Failed: 1, Pending: 1})
+}
+
 func TestOutputIsMaskedBoundedAndDeleted(t *testing.T) {
 	t.Parallel()
 	s := rulestest.NewSite(t, 4)
