@@ -36,6 +36,7 @@ func TestCommandsAndFakeLiveOutputNeedTheRightToSeeSecrets(t *testing.T) {
 	w.user("audra", model.GroupAuditors, "acme")
 	w.user("hugo", model.GroupUsers, "acme/Dev/h00")
 	w.join("hugo", model.GroupReadonly, "acme")
+	w.write("POST", "/organizations/", `{"name": "rival"}`)
 	w.user("rita", model.GroupAdmin, "rival")
 	const onBoth = `{"action": "command", "q": "name:h0*", "argv": ["login", "--key", "s3cret-default"]}`
 	ro := w.write("POST", inAcme+"/rollouts/_start", onBoth)
