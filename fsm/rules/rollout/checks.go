@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/rules/inventory"
@@ -68,8 +67,8 @@ func (w World) check(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostR
 	}
 	row.Check = model.CheckRunning
 	err := agents.StartExecution(tx, row, model.ExecutionSpec{
-		Name: checkExecution, Kind: wire.ExecuteCommand, Limit: checkLimit, Expires: checkLimit,
-		Payload: model.ToJSON(wire.Command{Argv: []string{"/bin/sh", "-c", ro.Waves.Check}, Repeat: true}),
+		Name: checkExecution, Kind: model.ExecuteCommand, Limit: checkLimit, Expires: checkLimit,
+		Payload: model.ToJSON(model.CommandPayload{Argv: []string{"/bin/sh", "-c", ro.Waves.Check}, Repeat: true}),
 	})
 	return cmp.Or(err, state.Put(tx, row))
 }
