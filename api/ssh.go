@@ -46,6 +46,7 @@ type Sessions interface {
 func sshEndpoints() map[string]endpoint {
 	return map[string]endpoint{
 		"host.ssh.show":               {need: auth.ReadSecret, secrets: marksSecrets, webSocket: true, run: relaySSH},
+		"host.terminal.show":          {need: auth.ReadSecret, secrets: marksSecrets, webSocket: true, run: relayTerminal},
 		"host.ssh.key.show":           reading(auth.Read, noSecrets, showHostKey),
 		"hostsessions.list":           reading(auth.SeeName, noSecrets, listHostSessions),
 		"hostsessions.recording.show": {need: auth.SeeName, secrets: marksSecrets, run: showRecording},

@@ -18,6 +18,13 @@ func hostSessions() []Section {
 			{Name: "host.ssh.show", Method: GET, Path: "{H}/ssh", Status: 101,
 				Query: []Param{required("account", "Account on the machine.")},
 				Doc:   "opens a WebSocket that carries SSH to the machine of a host."},
+			{Name: "host.terminal.show", Method: GET, Path: "{H}/terminal", Status: 101,
+				Query: []Param{
+					param[string]("account", "Account on the machine; root by default."),
+					param[int]("columns", "Width of the terminal; 80 by default."),
+					param[int]("rows", "Height of the terminal; 24 by default."),
+				},
+				Doc: "opens a WebSocket that carries a shell on the machine of a host, for browsers."},
 			{Name: "host.ssh.key.show", Method: GET, Path: "{H}/ssh/key", Status: 200, Response: jsonOf[SSHHostKey](),
 				Func: "GetSSHHostKey", Doc: "returns the key with which a machine identifies itself in sessions."},
 			{Name: "hostsessions.list", Method: GET, Path: "{O}/sessions/", Status: 200, Response: listOf[model.HostSession](),

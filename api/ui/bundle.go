@@ -17,8 +17,7 @@ import (
 
 // bundle is one version of the web interface.
 type bundle struct {
-	base          string   // "/ui/DIGEST/"
-	styles        []string // style.css first, so that the others can override it
+	base          string // "/ui/DIGEST/"
 	files         map[string]*file
 	page, gallery *file
 }
@@ -30,7 +29,8 @@ type file struct {
 }
 
 func readBundle(static fs.FS) (*bundle, error) {
-	b := &bundle{files: map[string]*file{}, styles: []string{"style.css"}}
+	b := &bundle{files: map[string]*file{}}
+	var styles []byte
 	digest := sha256.New()
 	err := fs.WalkDir(static, ".", func(name string, entry fs.DirEntry, err error) error {
 		if err != nil || !entry.Type().IsRegular() {
@@ -41,15 +41,21 @@ func readBundle(static fs.FS) (*bundle, error) {
 		if ext := path.Ext(name); (ext == ".js" || ext == ".css") && path.Dir(name) != "vendor" {
 			content = trimSource(content)
 		}
-		b.files[name] = newFile(name, content)
-		if path.Ext(name) == ".css" && !slices.Contains(b.styles, name) {
-			b.styles = append(b.styles, name)
+		switch {
+		case name == "style.css": // first, so that the others can override it
+			styles = append(content, styles...)
+		case path.Ext(name) == ".css":
+			styles = append(styles, content...)
+		default:
+			b.files[name] = newFile(name, content)
 		}
 		return err
 	})
 	if err != nil {
 		return nil, err
 	}
+	b.files["style.css"] = newFile("style.css", styles) // as one file they compress better
+
 	b.files["files.txt"] = newFile("files.txt", []byte(strings.Join(slices.Sorted(maps.Keys(b.files)), "\n"))) // for boot.js
 	b.base = fmt.Sprintf("/ui/%x/", digest.Sum(nil)[:8])
 	if b.page, err = b.renderPage("app.js"); err != nil {
@@ -86,7 +92,7 @@ func (b *bundle) renderPage(main string) (*file, error) {
 		return nil, err
 	}
 	var out bytes.Buffer
-	err = page.Execute(&out, map[string]any{"Base": b.base, "Styles": b.styles, "Modules": b.imports(main)})
+	err = page.Execute(&out, map[string]any{"Base": b.base, "Modules": b.imports(main)})
 	return newFile("index.html", out.Bytes()), err
 }
 

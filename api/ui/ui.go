@@ -21,6 +21,11 @@ var embedded embed.FS
 const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' blob:; font-src 'self'; connect-src 'self'; " +
 	"base-uri 'none'; form-action 'self'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types muster"
 
+// terminalPolicy is for the pages with a terminal, since xterm.js writes style elements and attributes.
+func terminalPolicy() string {
+	return strings.Replace(policy, "style-src 'self'", "style-src 'self' 'unsafe-inline'", 1)
+}
+
 // Handler serves the files below /ui/, and the page at the paths of its screens. All other paths get 404.
 //
 // If dir is not empty, it replaces the embedded files and is read again for each page. Then /ui/parts.html shows the components.
@@ -64,6 +69,9 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		found = b.gallery
 	case isPage:
 		found = b.page
+		if hasTerminal(r.URL.EscapedPath()) {
+			header.Set("Content-Security-Policy", terminalPolicy())
+		}
 	case r.URL.Path == "/ui/boot.js":
 		found = b.files["boot.js"]
 	case !strings.HasPrefix(r.URL.Path, "/ui/"):
@@ -93,6 +101,12 @@ func isScreen(path string) bool {
 	default:
 		return slices.Contains([]string{"cluster", "organizations", "audit", "api/docs", "register", "confirm"}, strings.Join(parts, "/"))
 	}
+}
+
+// hasTerminal reports whether a screen is the terminal of a host or the player of a recording. router.js has the same rule.
+func hasTerminal(path string) bool {
+	parts := strings.FieldsFunc(path, func(r rune) bool { return r == '/' })
+	return len(parts) > 3 && parts[0] == "o" && (parts[2] == "terminal" || parts[2] == "sessions")
 }
 
 // bundle returns the files, after loading them if reload is set or there are none yet.

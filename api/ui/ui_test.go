@@ -51,6 +51,22 @@ func TestOnlyFilesOfThisVersionAreCached(t *testing.T) {
 	}
 }
 
+func TestOnlyPagesWithTerminalAllowInlineStyles(t *testing.T) {
+	h := Handler("")
+	for target, want := range map[string]bool{
+		"/o/acme/terminal/Prod/web1": true, "/o/acme/sessions/3f9a": true,
+		"/o/acme/sessions": false, "/o/acme/sessions/": false, "/o/terminal/hosts/Prod/web1": false, "/o/a%2Fterminal%2Fb/hosts": false,
+	} {
+		rest, relaxed := policy, get(h, target, "").Header().Get("Content-Security-Policy")
+		if want {
+			rest = strings.Replace(policy, "; img-src", " 'unsafe-inline'; img-src", 1)
+		}
+		if relaxed != rest {
+			t.Errorf("%s has the policy %s", target, relaxed)
+		}
+	}
+}
+
 func TestFilesAreCompressedOnRequest(t *testing.T) {
 	h := Handler("")
 	unpacked, err := gzip.NewReader(get(h, "/", "br, gzip;q=0.5").Body)

@@ -24,6 +24,13 @@ export const changeKind = (state) =>
 export const inWords = (text) =>
   sentence(text?.replace(/(^| )applications\/([^/]+)\/(file|service|package|user|group)s\/([^\s,]+)/g, "$1$3 $4 of $2"));
 
+/** updatesText says what a host's summary has about updates: the most urgent count, and whether it needs a reboot. */
+export function updatesText(updates) {
+  if (!updates) return "";
+  const { state, security, pending, reboot } = updates;
+  return ({ security: `${security} security`, any: `${pending} pending` }[state] ?? sentence(state)) + (reboot ? ", reboot" : "");
+}
+
 /** The options of useData for lists of hosts, and of changes. */
 export const onHosts = { on: ["host", "environment", "drift", "setting", "role", "hostgroup", "group"] };
 export const onChanges = { on: ["change", "rollout", "host", "presence"] };

@@ -24,8 +24,12 @@ export const urlWith = (values) => withQuery(url.value, values);
 /** setParams changes parameters of the URL without a new entry in the history. */
 export const setParams = (values) => navigate(urlWith(values), { replace: true });
 
-/** navigate shows another URL. */
+/** hasTerminal reports whether the server gives a page the policy that a terminal needs. ui.go has the same rule. */
+const hasTerminal = (path) => /^\/o\/[^/]+\/(terminal|sessions)\/[^/?]/.test(path);
+
+/** navigate shows another URL. A policy lasts as long as its document, so the way to and from a terminal loads a new one. */
 export function navigate(to, { replace = false } = {}) {
+  if (to.split("?")[0] !== location.pathname && [to, here()].some(hasTerminal)) return location.assign(to);
   if (replace || to === here()) history.replaceState(history.state, "", to);
   else history.pushState({ hasPrevious: true }, "", to);
   url.value = here();

@@ -2,7 +2,7 @@
 import { computed } from "./vendor/preact.js";
 import { preferences } from "./preferences.js";
 import { match, orgURL, pathname } from "./router.js";
-import { account, may, organizations } from "./session.js";
+import { account, may, maySomewhere, organizations } from "./session.js";
 
 /** Each route has its URL, its file in screens/, and the entry of the navigation that it belongs to. */
 const routes = [
@@ -12,9 +12,11 @@ const routes = [
   ["/o/:org/hosts/new", "host-new", "Hosts"],
   ["/o/:org/hosts/pending", "pending", "Hosts"],
   ["/o/:org/hosts/:env/:host/:tab?", "host", "Hosts"],
+  ["/o/:org/terminal/:env/:host", "terminal", "Hosts"],
   ["/o/:org/drift", "drift", "Drift"],
   ["/o/:org/rollouts", "rollouts", "Rollouts"],
   ["/o/:org/rollouts/:rollout", "rollout", "Rollouts"],
+  ["/o/:org/inventory/:tab?", "inventory", "Inventory"],
   ["/o/:org/applications", "applications", "Applications"],
   ["/o/:org/applications/:app/:tab?", "application", "Applications"],
   ["/o/:org/roles", "roles", "Roles"],
@@ -24,6 +26,8 @@ const routes = [
   ["/o/:org/distributions", "distributions", "Distributions"],
   ["/o/:org/distributions/:name/:tab?", "distribution", "Distributions"],
   ["/o/:org/jobs/:name?", "jobs", "Jobs"],
+  ["/o/:org/sessions", "sessions", "Sessions"],
+  ["/o/:org/sessions/:id", "recording", "Sessions"],
   ["/o/:org/audit", "audit", "Audit"],
   ["/o/:org/quota", "organization", "Organization"],
   ["/o/:org/people", "people", "Organization"],
@@ -64,12 +68,14 @@ export function sections(org) {
     entry("Fleet", "Hosts", org),
     entry("Fleet", "Drift", org),
     entry("Fleet", "Rollouts", org),
+    entry("Fleet", "Inventory", org),
     entry("Configuration", "Applications", reads),
     entry("Configuration", "Roles", reads),
     entry("Configuration", "Settings", org),
     entry("Configuration", "Platforms", reads),
     entry("Configuration", "Distributions", reads),
     entry("Operations", "Jobs", reads),
+    entry("Operations", "Sessions", maySomewhere("secrets", org)),
     entry("Operations", "Audit", reads),
     entry("Site", "Organization", reads, orgURL(org, "quota")),
     entry("Site", "Users", account.value.admin, "/users"),

@@ -33,6 +33,10 @@ func TestFleetScreensAreAccessibleAndTheirCommandsWork(t *testing.T) {
 		{"/drift?group=host&open=Production/web1", "512m"},
 		{host + "applications", "/etc/nginx/site.conf"},
 		{host + "changes", "nginx"},
+		{"/inventory/packages?name=nginx", "web2"},
+		{"/inventory/facts?fact=hostname", "web2"},
+		{"/inventory/updates", "with unknown updates"},
+		{host + "updates", "The updates are unknown"},
 		{host + "facts", "osVersion"},
 		{host + "files", "listen 80;"},
 		{host + "log", "content differs"},
@@ -84,7 +88,11 @@ func runShownCommand(p *Page, more string) {
 	p.t.Helper()
 	const shown = `document.querySelector(":is(dialog, :popover-open) .command code")?.textContent`
 	p.Wait(shown)
-	line := strings.Replace(p.Eval(shown), "PATH", "/etc/nginx/site.conf", 1) + more
+	line := strings.Replace(p.Eval(shown), "PATH", "/etc/nginx/site.conf", 1)
+	head, words, hasWords := strings.Cut(line, " -- ")
+	if line = head + more; hasWords {
+		line += " -- " + words
+	}
 	home, s := p.t.TempDir(), p.server
 	must(p.t, os.WriteFile(home+"/password", []byte(s.Password), 0o600))
 	shell := exec.Command("sh", "-c", line)

@@ -1,5 +1,7 @@
 import { html, useEffect, useMemo, useState } from "../vendor/preact.js";
 import { randomKey } from "../api.js";
+import { organization } from "../routes.js";
+import { maySomewhere } from "../session.js";
 import { withFlags } from "../text.js";
 import { CommandLine } from "./copy.js";
 import { Dialog, openDialog } from "./dialog.js";
@@ -14,7 +16,13 @@ function Waves({ waves, planned = /** @type {Record<string, string>} */ ({}), on
     <${Field} label=${label} placeholder=${placeholder} value=${waves[name] ?? ""} onInput=${(text) => onChange({ ...waves, [name]: text })} />
   `;
   const batches = planned.batch && planned.batch !== "all" ? `in batches of ${planned.batch}` : "all hosts at once";
-  const parts = [planned.canary && `${planned.canary} first`, batches, planned.maxFailures && `stop after ${planned.maxFailures} failed`];
+  const parts = [
+    planned.canary && `${planned.canary} first`,
+    batches,
+    planned.maxFailures && `stop after ${planned.maxFailures} failed`,
+    planned.check && "with a check",
+    planned.soak && `soak for ${planned.soak}`,
+  ];
   return html`
     <details class="waves">
       <summary>Rollout: ${parts.filter(Boolean).join(", ")}</summary>
@@ -23,6 +31,10 @@ function Waves({ waves, planned = /** @type {Record<string, string>} */ ({}), on
         ${field("max_failures", "Stop after failures", planned.maxFailures)}
         ${field("canary", "Canary", "host that goes first")}
       </div>
+      <div class="fields">
+        ${maySomewhere("secrets", organization.value) && field("check", "Check", "command that must succeed")}
+        ${field("soak", "Soak", "time to watch a host, like 10m")}
+      </div>
     </details>
   `;
 }
@@ -30,7 +42,7 @@ function Waves({ waves, planned = /** @type {Record<string, string>} */ ({}), on
 /**
  * WriteForm shows its children, the plan of a request, and the button that sends it once that plan is on the screen.
  * typeName is a text that the user must type first. onError also gets the errors of the plan. buttons are further buttons, or a function
- * that makes them of {ready, submit(query)}. noWaves hides the options of a rollout. known has fields that complete the plan. fields makes children that show the messages
+ * that makes them of {ready, submit(query)}. noWaves hides the options of a rollout, and checked shows them for one host, too. known has fields that complete the plan. fields makes children that show the messages
  * of invalid input themselves.
  */
 export function WriteForm({
@@ -41,6 +53,7 @@ export function WriteForm({
   danger,
   typeName,
   noWaves,
+  checked,
   known,
   buttons,
   fields,
@@ -81,8 +94,8 @@ export function WriteForm({
   };
 
   const atFields = fields && (failure ?? error)?.status === 400 ? (failure ?? error).messages : undefined;
-  const offersWaves = !noWaves && ((plan && affectedHosts(plan) > 1) || Object.keys(waves).length > 0);
-  const waveFlags = { batch: waves.batch, "max-failures": waves.max_failures, canary: waves.canary };
+  const offersWaves = !noWaves && ((plan && affectedHosts(plan) > (checked ? 0 : 1)) || Object.keys(waves).length > 0);
+  const waveFlags = { batch: waves.batch, "max-failures": waves.max_failures, canary: waves.canary, check: waves.check, soak: waves.soak };
   return html`
     <form class="write" onSubmit=${onSubmit}>
       <div class="write-body" aria-busy=${Boolean(request) && !current}>

@@ -4,11 +4,13 @@ import { orgPath, parseJSON } from "../api.js";
 import { fleetPath, onHosts } from "../fleet.js";
 import { useData } from "../live.js";
 import { valuesOf } from "../query.js";
+import { navigate, orgURL } from "../router.js";
 import { hasSecrets } from "../schema.js";
 import { may } from "../session.js";
-import { command, count } from "../text.js";
+import { command, count, shellWord } from "../text.js";
 import { Field } from "../parts/field.js";
 import { AddFromLibrary } from "../parts/library.js";
+import { useRefresh } from "../parts/updates.js";
 import { WriteDialog } from "../parts/write.js";
 
 const maxQueryInURL = 6000;
@@ -34,9 +36,30 @@ export function settingValue(text) {
   }
 }
 
+/** argvOf returns the words of a command, or the arguments of a script. A command with more than plain words needs a shell. */
+export function argvOf({ line = "", scripted = false }) {
+  if (!scripted && !/^\s*[\w./-]+(\s[\w@%+=:,./\s-]*)?$/.test(line)) return ["sh", "-c", line];
+  return (line.match(/("[^"]*"|'[^']*'|\S)+/g) ?? []).map((word) => word.replace(/"([^"]*)"|'([^']*)'/g, "$1$2"));
+}
+
+const rebootModes = [
+  { value: "", label: "Never" },
+  { value: "if-needed", label: "If needed" },
+  { value: "always", label: "Always" },
+];
+
+const returnField = {
+  name: "for",
+  label: "Time to return",
+  placeholder: "15m",
+  help: "A host that is not back by then has failed.",
+  optional: true,
+};
+
 /**
  * Each action has its verb and the words of its command, and may have an explanation, fields, and a function that makes the body of its
- * request from their values. Fields are made of {values, applications, installed, environments, secret}.
+ * request from their values. Fields are made of {values, applications, installed, environments, secret}. argv returns the words after "--".
+ * With follow, the screen of the rollout opens.
  */
 const actions = {
   "reapply-drift": {
@@ -51,13 +74,6 @@ const actions = {
     verb: "Apply configuration",
     text: "Applies every resource. No handler runs; services restart if their files change.",
     words: () => ["host", "reapply"],
-  },
-  command: {
-    verb: "Run command",
-    text: "Runs a line of the shell once, as root.",
-    fields: () => [{ name: "line", label: "Command" }],
-    body: ({ line }) => ({ argv: ["sh", "-c", line] }),
-    words: () => ["run"],
   },
   waive: {
     verb: "Waive",
@@ -107,6 +123,50 @@ const actions = {
       ];
     },
     words: ({ application, handler }) => ["host", "run-handler", application, handler],
+  },
+  command: {
+    verb: "Run",
+    title: "Run command",
+    follow: true,
+    fields: ({ values: { scripted } }) => [
+      {
+        name: "line",
+        label: scripted ? "Arguments" : "Command",
+        class: "in mono",
+        help: scripted ? "Quote those with spaces." : "Runs once, without input. A line with pipes, quotes or variables runs in sh -c.",
+        optional: scripted,
+      },
+      { name: "scripted", label: "Run a script", type: "checkbox", optional: true },
+      ...(scripted ? [{ name: "script", label: "Script", multiline: true, class: "in mono", placeholder: "#!/bin/sh" }] : []),
+      { name: "as", label: "Account", placeholder: "root", optional: true },
+      { name: "limit", label: "Time limit", placeholder: "30m", optional: true },
+      { name: "expires", label: "Wait for offline hosts", placeholder: "10m", optional: true },
+    ],
+    body: ({ line, scripted, script, ...rest }) => ({ ...rest, argv: argvOf({ line, scripted }), script: scripted ? script : undefined }),
+    words: ({ scripted, as, limit, expires }) => ["run", { script: scripted && "script.sh", as, limit, expires }],
+    argv: argvOf,
+  },
+  patch: {
+    verb: "Install updates",
+    follow: true,
+    text: "Installs the versions of the plan, and removes nothing. Held packages stay as they are.",
+    fields: ({ values }) => [
+      { name: "security", label: "Only security updates", type: "checkbox", optional: true },
+      { name: "restart", label: "Restart services that run old code", type: "checkbox", optional: true },
+      { name: "reboot", label: "Reboot", options: rebootModes, optional: true },
+      ...(values.reboot ? [returnField] : []),
+    ],
+    body: (values) => ({ ...values, for: values.reboot ? values.for : undefined }),
+    words: ({ for: timeout, ...flags }) => ["host", "patch", { ...flags, "reboot-timeout": flags.reboot && timeout }],
+  },
+  reboot: {
+    verb: "Reboot",
+    on: "",
+    danger: true,
+    follow: true,
+    text: "The agent reboots the machine. A host's turn ends when it is back.",
+    fields: () => [returnField],
+    words: (values) => ["host", "reboot", { "reboot-timeout": values.for }],
   },
   set: {
     verb: "Save and apply",
@@ -211,7 +271,7 @@ function useTargets(org, q) {
 
 /** HostAction asks for what an action needs, and shows its plan for the hosts of the query q. preset has values that are known. */
 export default function HostAction({ org, action, q, preset = {}, onDone, onClose }) {
-  const { verb, title = verb, on = "on", text, danger, fields: fieldsOf, body = (given) => given, words } = actions[action];
+  const { verb, title = verb, on = "on", text, danger, fields: fieldsOf, body = (given) => given, words, argv, follow } = actions[action];
   const [values, setValues] = useState(preset);
   const targets = useTargets(org, q);
   const reads = fieldsOf && may("read", org);
@@ -222,24 +282,43 @@ export default function HostAction({ org, action, q, preset = {}, onDone, onClos
   const fields =
     fieldsOf?.({ values, applications, installed, secret, environments: environments.filter((env) => may("operate", org, env)) }) ?? [];
 
-  const complete = fields.every((field) => field.optional || values[field.name]);
+  const [impatient, setImpatient] = useState(false);
+  const refresh = useRefresh(org, action === "patch" && q);
+  const waits = refresh.busy && !impatient; // the plan fixes the versions
+
+  const complete = !waits && fields.every((field) => field.optional || values[field.name]);
   const request = complete
     ? { method: "POST", path: orgPath(org, "rollouts", "_start"), body: { q, yes: true, action, ...body(values) } }
     : null;
-  const needsAgent = ["reapply-drift", "reapply", "install", "remove", "handler", "set", "upgrade"].includes(action);
+  const needsAgent = ["reapply-drift", "reapply", "install", "remove", "handler", "set", "upgrade", "patch", "reboot"].includes(action);
   const needsName = action === "destroy" || (action === "delete" && (targets.total ?? Infinity) > 10);
+  const withEmpty = (options) => [{ value: "", label: options.length > 0 ? "Choose" : "There is none to choose" }, ...options];
   const field = ({ optional, options, ...props }) => html`
-    <${Field} key=${props.name} ...${props} options=${options && [{ value: "", label: options.length > 0 ? "Choose" : "There is none to choose" }, ...options]} required=${!optional}
+    <${Field} key=${props.name} ...${props} options=${options && (optional ? options : withEmpty(options))} required=${!optional}
       value=${values[props.name] ?? ""} onInput=${(value) => setValues({ ...values, [props.name]: value })} />
   `;
   const keys = new Set(applications?.flatMap((app) => app.parameters ?? []).map(({ key }) => key));
   const offline = targets.total === 1 ? `${targets.name} is` : count(targets.offline, "host is", "hosts are");
+  const tail = argv?.(values).map(shellWord).join(" ");
+  const done = async (answer) => {
+    await onDone?.(answer);
+    if (follow && answer.data?.id) navigate(orgURL(org, "rollouts", answer.data.id));
+  };
   return html`
     <${WriteDialog} title=${[title, on, targets.name].filter(Boolean).join(" ")} verb=${verb} danger=${danger} request=${request}
-      command=${command(...words(values, secret), { q, org })} typeName=${needsName && targets.name} onDone=${onDone} onClose=${onClose}>
+      command=${command(...words(values, secret), { q, org }) + (tail ? ` -- ${tail}` : "")} typeName=${needsName && targets.name}
+      checked=${action === "patch" || action === "reboot"} onDone=${done} onClose=${onClose}>
       ${text && html`<p class="muted">${text}</p>`}${fields.map(field)}
       ${action === "install" && html`<${AddFromLibrary} org=${org} onDone=${(application) => setValues({ application })} />`}
       ${action === "set" && html`<datalist id="declared-keys">${[...keys].map((key) => html`<option value=${key} />`)}</datalist>`}
+      ${
+        refresh.text &&
+        html`
+        <p class=${refresh.failed ? "notice drift" : "muted"} role="status">
+          ${refresh.text} ${waits && html`<button type="button" class="link" onClick=${() => setImpatient(true)}>Plan without waiting</button>`}
+        </p>
+      `
+      }
       ${needsAgent && targets.offline > 0 && html`<p class="notice drift">${offline} offline. The change waits for the agent.</p>`}
     <//>
   `;

@@ -31,13 +31,14 @@ function useApplication(org, path, name, reads) {
   return expands ? expanded : stored;
 }
 
-function Application({ org, path, name, roles, hasMachine, act }) {
+function Application({ org, path, name, roles, hasMachine, act, refused }) {
   const reads = may("read", org);
   const { data, error } = useApplication(org, path, name, reads);
   const handlers = data?.handlers?.filter((handler) => hasMachine && handler.name) ?? [];
   const runs = handlers.map((handler) => ({
     label: handler.name,
     run: () => act("handler", { application: name, handler: handler.name }),
+    refused,
   }));
   const origins = roles.map((role) => html`<a class="tag on" href=${roleURL(org, role.name)}>From role ${role.name}</a>`);
   const actions = html`
@@ -61,7 +62,8 @@ function Application({ org, path, name, roles, hasMachine, act }) {
 }
 
 /** HostApplications shows what each application installs on a host. */
-export default function HostApplications({ org, env, host, path, doc, act }) {
+export default function HostApplications({ org, env, host, path, doc, act, refusal }) {
+  const refused = refusal("changes");
   const roles = useData(doc.roles && may("read", org) && orgPath(org, "roles", ""), { on: ["role"] }).data?.items ?? [];
   const giving = (name) => roles.filter((role) => doc.roles.includes(role.name) && role.applications.includes(name));
   if (!doc.applications?.length) {
@@ -69,12 +71,12 @@ export default function HostApplications({ org, env, host, path, doc, act }) {
       <${Card}>
         <${EmptyState} title="No applications" text="An application puts packages, files and services on a host, and keeps them that way."
           command=${command("host", "install", host, "APPLICATION", { org, env })}>
-          ${act && html`<button class="btn primary" onClick=${() => act("install")}>Install application</button>`}
+          ${act && (refused ?? html`<button class="btn primary" onClick=${() => act("install")}>Install application</button>`)}
         <//>
       <//>
     `;
   }
   const card = (name) =>
-    html`<${Application} key=${name} org=${org} path=${path} name=${name} roles=${giving(name)} hasMachine=${doc.state !== "DEFINED"} act=${act} />`;
+    html`<${Application} key=${name} org=${org} path=${path} name=${name} roles=${giving(name)} hasMachine=${doc.state !== "DEFINED"} act=${act} refused=${refused} />`;
   return html`<div class="stack">${doc.applications.map(card)}</div>`;
 }

@@ -106,7 +106,7 @@ function Handling({ path, found }) {
   `;
 }
 
-function Detail({ org, env, host, path, summary, act, item }) {
+function Detail({ org, env, host, path, summary, act, refusal, item }) {
   const { id, found, notApplied, application, name } = item;
   const everywhere = useData(found && withQuery(orgPath(org, "drift", ""), { resource: id }), { on: ["drift"] });
   const others = everywhere.data?.items[0]?.hosts - (item.sync === "WAIVED" ? 0 : 1);
@@ -147,7 +147,13 @@ function Detail({ org, env, host, path, summary, act, item }) {
       </div>
       ${act && found && html`<${Reapply} host=${host} path=${path} item=${item} online=${online}>${answers}${edit}<//>`}
       ${!act && found && may("design", org) && html`<div class="footer-actions">${adopt}</div>`}
-      ${act && !found && html`<div class="footer-actions"><button class="btn primary" onClick=${() => act("reapply")}>Apply configuration</button>${edit}</div>`}
+      ${
+        act &&
+        !found &&
+        html`<div class="footer-actions">
+        <button class="btn primary" disabled=${Boolean(refusal("changes"))} onClick=${() => act("reapply")}>Apply configuration</button>${edit}${refusal("changes")}
+      </div>`
+      }
     </div>
   `;
 }

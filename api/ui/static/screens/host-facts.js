@@ -12,7 +12,7 @@ import { Table } from "../parts/table.js";
 import { Time } from "../parts/time.js";
 import { confirmWrite } from "../parts/write.js";
 
-const nativeDocuments = ["facts", "packages", "commands"];
+const nativeDocuments = ["facts", "packages", "commands", "updates"];
 const polled = { on: ["machine", "run"], every: 10_000 }; // sensors and documents have no events
 
 const text = (value) => (typeof value === "string" ? value : JSON.stringify(value));
@@ -103,11 +103,11 @@ function RunMenu({ org, path, doc }) {
     };
     return { label: name, run: () => confirmWrite(dialog) };
   };
-  return html`<${Menu} label="Run command" items=${commands.filter((entry) => entry.allowed).map(item)} />`;
+  return html`<${Menu} label="Run inventory command" items=${commands.filter((entry) => entry.allowed).map(item)} />`;
 }
 
 /** HostFacts shows the sensors, properties and inventory documents of a machine. */
-export default function HostFacts({ org, path, doc, summary, act }) {
+export default function HostFacts({ org, path, doc, summary, act, refusal }) {
   const hasMachine = doc.state !== "DEFINED";
   const { data, error } = useData(hasMachine && `${path}/inventory/documents/`, polled);
   if (!hasMachine) return html`<${Card}><${EmptyState} title="No facts" text="This host has no machine yet." /><//>`;
@@ -122,7 +122,7 @@ export default function HostFacts({ org, path, doc, summary, act }) {
   const documentLink = (item) =>
     link(item.command, nativeDocuments.includes(item.command) ? sentence(item.command) : item.command, item === current);
   return html`
-    ${summary.agent === "online" && html`<${Sensors} path=${path} />`}
+    ${summary.agent === "online" && !refusal("files") && html`<${Sensors} path=${path} />`}
     <div class="with-facets">
       <div class="stack">
         <nav class="facets" aria-label="Documents">

@@ -79,9 +79,9 @@ function Preview({ path, doc }) {
 }
 
 /** HostFiles shows the expected content of managed files, any file of the machine, and the result of any template. */
-export default function HostFiles({ org, env, host, path, doc, summary }) {
+export default function HostFiles({ org, env, host, path, doc, summary, refusal }) {
   const { data, loading } = useData(may("secrets", org, env, host) && orgPath(org, "applications", ""), { on: ["application"] });
-  const readsMachine = may("secrets", org, env, host) && summary.agent === "online";
+  const readsMachine = may("secrets", org, env, host) && summary.agent === "online" && !refusal("files");
   const installed = data?.items.filter((app) => doc.applications.includes(app.name)) ?? [];
   const files = installed.flatMap((app) => (app.files ?? []).map((file) => ({ ...file, application: app.name })));
   const entries = [
@@ -105,7 +105,7 @@ export default function HostFiles({ org, env, host, path, doc, summary }) {
   `;
   if (loading) return null;
   return html`
-    <${Card} title="Files">
+    <${Card} title="Files" note=${refusal("files")}>
       <div class="split">
         <ul>${entries.map(item)}</ul>
         <div class="detail"><${current.View} path=${path} doc=${doc} file=${current.file} readsMachine=${readsMachine} /></div>

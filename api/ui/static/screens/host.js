@@ -1,6 +1,6 @@
 import { html, useLayoutEffect } from "../vendor/preact.js";
 import { hostPath } from "../api.js";
-import { fleetPath, hostStates, hostsURL, onHosts, useFleet } from "../fleet.js";
+import { fleetPath, hostStates, hostsURL, onHosts, updatesText, useFleet } from "../fleet.js";
 import { roleURL } from "../levels.js";
 import { useData } from "../live.js";
 import { preferences } from "../preferences.js";
@@ -8,6 +8,7 @@ import { term } from "../query.js";
 import { hostURL, navigate, orgURL } from "../router.js";
 import { may } from "../session.js";
 import { command, sentence } from "../text.js";
+import { useAllowed } from "../parts/allowed.js";
 import { ErrorMessage } from "../parts/error.js";
 import { Icon } from "../parts/icon.js";
 import { Menu, MenuItems } from "../parts/menu.js";
@@ -22,6 +23,7 @@ const tabCommands = {
   applications: (host) => ["host", "application", "list", host],
   settings: (host) => ["setting", "list", { host }],
   changes: (host) => ["change", "list", { host, all: true }],
+  updates: (host) => ["inventory", "document", "show", host, "updates"],
   facts: (host) => ["inventory", "fact", "show", host],
   files: (host) => ["machine", "fetch", host, "PATH"],
   machine: (host) => ["machine", "show", host],
@@ -40,18 +42,27 @@ function OtherHosts({ org, env, host }) {
   return html`<${MenuItems} items=${[{ label: `All hosts of ${env}`, href: hostsURL(org, q) }, ...items]} />`;
 }
 
-function Actions({ org, doc, summary, act }) {
+function Actions({ org, doc, summary, act, refusal }) {
   const hasMachine = doc.state !== "DEFINED";
   const locked = summary.locked && "The machine is locked. Unlock it first.";
   const item = (label, action, more = {}) => ({ label, run: () => act(action), ...more });
   const power = (label, verb, refused) => doc.platform && { label, run: () => act("power", { verb }), refused };
   const agentless = summary.status === "no-agent";
   const running = summary.power === "RUNNING";
+  const hasAgent = hasMachine && summary.agent !== "none";
+  const executes = hasAgent && may("secrets", org, doc.environment, doc.name);
+  const unchangeable = refusal("changes");
+  const noTerminal = refusal("sessions") ?? (summary.agent === "offline" && "The agent is offline.");
+  const terminal = orgURL(org, "terminal", doc.environment, doc.name);
   const machine = [
+    executes && item("Run command", "command", { refused: refusal("commands") }),
+    executes && noTerminal && { label: "Terminal", refused: noTerminal },
+    hasAgent && item("Install updates", "patch", { refused: refusal("patch") }),
+    hasAgent && item("Reboot", "reboot", { refused: refusal("patch") ?? locked }),
     doc.pause ? item("Resume changes", "resume") : item("Pause changes", "pause"),
-    !agentless && item("Upgrade agent", "upgrade"),
+    !agentless && item("Upgrade agent", "upgrade", { refused: unchangeable }),
     !running && power("Start", summary.power === "PAUSED" ? "resume" : "start"),
-    running && power("Reboot", "reboot", locked),
+    running && power("Reboot through the platform", "reboot", locked),
     running && power("Shut down", "stop", locked),
     running && power("Power off", "off", locked),
     locked ? item("Unlock", "unlock") : item("Lock", "lock"),
@@ -63,7 +74,10 @@ function Actions({ org, doc, summary, act }) {
     const { editDriftMode } = await import("../parts/drift-mode.js");
     editDriftMode(doc.name, hostPath(org, doc.environment, doc.name), { host: doc.name, org, env: doc.environment });
   };
+  const change = (label, action) => !agentless && item(label, action, { refused: unchangeable });
+  const changes = [change("Install application", "install"), hasMachine && change("Apply configuration", "reapply")].filter(Boolean);
   const items = [
+    ...(unchangeable ? changes : []),
     item("Label", "label"),
     { label: "Drift mode", run: driftMode },
     { label: "Move", run: () => act("move", {}, leave) },
@@ -76,13 +90,13 @@ function Actions({ org, doc, summary, act }) {
     },
   ];
   return html`
-    ${!agentless && html`<button class="btn" onClick=${() => act("install")}>Install application</button>`}
-    ${hasMachine && !agentless && html`<button class="btn" onClick=${() => act("reapply")}>Apply configuration</button>`}
+    ${executes && !noTerminal && html`<a class="btn" href=${terminal}>Terminal</a>`}
+    ${!unchangeable && changes.map(({ label, run }) => html`<button class="btn" onClick=${run}>${label}</button>`)}
     <${Menu} items=${items} />
   `;
 }
 
-function Summary({ org, summary, roles = [], enforcement }) {
+function Summary({ org, summary, roles = [], enforcement, allowed }) {
   const link = (type, name) => name && (may("read", org) ? html`<a href=${orgURL(org, type, name)}>${name}</a>` : name);
   const labels = Object.entries(summary.labels ?? {}).map(
     ([key, value]) => html`<a class="tag" href=${hostsURL(org, term(`label.${key}`, value))}>${key}: ${value}</a>`,
@@ -92,6 +106,11 @@ function Summary({ org, summary, roles = [], enforcement }) {
     ["Agent", html`<${Status} kind=${agent}>${sentence(summary.agent)}<//>`],
     ["Address", summary.address && html`<code>${summary.address}</code>`],
     ["Operating system", sentence(summary.os)],
+    summary.updates && [
+      "Updates",
+      html`<a href=${hostURL(org, summary.environment, summary.name, "updates")}>${updatesText(summary.updates)}</a>`,
+    ],
+    ["Allows", allowed?.join(", ")],
     ["Platform", link("platforms", summary.platform)],
     roles.length > 0 && [
       "Roles",
@@ -138,13 +157,14 @@ function Notices({ org, doc, summary, enforcement, tab, tabURL, act }) {
   `;
 }
 
-/** Host shows one host. Its tabs also get its row of the host list as summary, and act(action, preset) if the user may change it. */
+/** Host shows one host. Its tabs also get its row of the host list as summary, refusal of useAllowed, and act(action, preset) if the user may change it. */
 export default function Host({ org, env, host, tab }) {
   const path = hostPath(org, env, host);
   const { data: doc, error } = useData(path);
   const enforcement = useData(doc && `${path}/enforcement?resources=false`).data;
   const q = `${term("environment", env)} ${term("name", host)}`;
   const summary = useData(fleetPath(org, { q }), onHosts).data?.items.find((row) => row.name === host && row.environment === env);
+  const { allowed, refusal } = useAllowed(org, env, host);
   const tabURL = (id) => hostURL(org, env, host, id);
   const known = Object.hasOwn(tabCommands, tab);
   useLayoutEffect(() => {
@@ -169,11 +189,11 @@ export default function Host({ org, env, host, tab }) {
     <${Page} title=${host} note=${note} command=${command(...words, { org, env })}
       crumbs=${[{ label: env, siblings: html`<${OtherEnvironments} org=${org} env=${env} />` }]}
       siblings=${html`<${OtherHosts} org=${org} env=${env} host=${host} />`}>
-      ${loaded && act && html`<${Actions} org=${org} doc=${doc} summary=${summary} act=${act} />`}
+      ${loaded && act && html`<${Actions} org=${org} doc=${doc} summary=${summary} act=${act} refusal=${refusal} />`}
     <//>
     <${ErrorMessage} error=${error} />
-    ${(doc || !error) && html`<${Summary} org=${org} summary=${summary ?? {}} roles=${doc?.roles} enforcement=${enforcement} /><${Tabs} tabs=${tabs} current=${tab} />`}
+    ${(doc || !error) && html`<${Summary} org=${org} summary=${summary ?? {}} roles=${doc?.roles} enforcement=${enforcement} allowed=${allowed} /><${Tabs} tabs=${tabs} current=${tab} />`}
     ${loaded && html`<${Notices} org=${org} act=${act} doc=${doc} summary=${summary} enforcement=${enforcement} tab=${tab} tabURL=${tabURL} />`}
-    ${loaded && known && html`<${Screen} key=${tab} file="host-${tab}" props=${{ org, env, host, path, doc, summary, act }} />`}
+    ${loaded && known && html`<${Screen} key=${tab} file="host-${tab}" props=${{ org, env, host, path, doc, summary, act, refusal }} />`}
   `;
 }

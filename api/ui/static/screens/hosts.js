@@ -1,6 +1,6 @@
 import { html, useLayoutEffect, useMemo, useRef, useState } from "../vendor/preact.js";
 import { orgPath } from "../api.js";
-import { hostStates, inWords } from "../fleet.js";
+import { hostStates, inWords, updatesText } from "../fleet.js";
 import { useData } from "../live.js";
 import { term, valuesOf } from "../query.js";
 import { hostURL, orgURL, param, remember, setParams, urlWith } from "../router.js";
@@ -24,10 +24,13 @@ let lastVisit;
 
 function columnsOf(org) {
   const since = (row) => row.since ?? row.lastChange?.time;
+  const updates = ({ updates }) =>
+    html`<span class=${updates?.security || updates?.reboot ? "differs" : "muted"}>${updatesText(updates)}</span>`;
   return [
     { title: "Name", class: "host-name truncate", value: (row) => row.name, href: (row) => hostURL(org, row.environment, row.name) },
     { title: "Status", key: "state", class: "host-state", value: (row) => hostStates[row.status].word, cell: HostStatus },
     { title: "Reason", class: "host-reason muted truncate", value: (row) => sentence(row.reason) },
+    { title: "Updates", unsorted: true, class: "host-updates truncate", value: (row) => updatesText(row.updates), cell: updates },
     { title: "Environment", class: "host-environment muted truncate", value: (row) => row.environment },
     { title: "Address", class: "host-address mono muted truncate", value: (row) => row.address },
     { title: "Last change", key: "lastChange", class: "host-change muted truncate", value: (row) => inWords(row.lastChange?.description) },
@@ -46,6 +49,8 @@ export const hostFacets = (facets) =>
   [
     { key: "state", title: "Status", label: (status) => HostStatus({ status }) },
     { key: "environment", title: "Environment" },
+    { key: "updates", title: "Updates", label: sentence },
+    { key: "reboot", title: "Reboot", label: sentence },
     { key: "application", title: "Application" },
     { key: "os", title: "Operating system", label: sentence },
     { key: "platform", title: "Platform" },
@@ -69,13 +74,15 @@ function Actions({ org, selection, answer }) {
   const { all, chosen } = selection;
   const size = all ? answer.total - chosen.size : chosen.size;
   const environments = answer.facets.environment ?? [];
-  const allowed = all
-    ? environments.some(({ value }) => may("operate", org, value))
-    : [...chosen.values()].every((row) => may("operate", org, row.environment, row.name));
+  const allows = (right) =>
+    all
+      ? environments.some(({ value }) => may(right, org, value))
+      : [...chosen.values()].every((row) => may(right, org, row.environment, row.name));
   const open = (action) => () => openScreenDialog("host-action", { org, action, q: selection.selector(), onDone: selection.clear });
   const button = (action, label) => html`<button class="btn s" onClick=${open(action)}>${label}</button>`;
   const more = [
     { label: "Apply configuration", run: open("reapply") },
+    { label: "Reboot", run: open("reboot") },
     { label: "Uninstall application", run: open("remove") },
     { label: "Label", run: open("label") },
     { label: "Move", run: open("move") },
@@ -89,12 +96,13 @@ function Actions({ org, selection, answer }) {
   ];
   const buttons = html`
     ${button("reapply-drift", "Reapply")}${button("handler", "Run handler")}${button("install", "Install application")}
-    ${button("set", "Change setting")}<${Menu} class="btn s" items=${more} />
+    ${button("set", "Change setting")}${allows("secrets") && button("command", "Run command")}${button("patch", "Install updates")}
+    <${Menu} class="btn s" items=${more} />
   `;
   return html`
     <${SelectionBar} size=${Math.max(size, 0)} onClear=${selection.clear}>
       ${size < answer.total && html`<button class="link" onClick=${selection.selectAll}>Select all ${number(answer.total)}</button>`}
-      ${allowed ? buttons : html`<span class="muted">You may only read some of these hosts.</span>`}
+      ${allows("operate") ? buttons : html`<span class="muted">You may only read some of these hosts.</span>`}
     <//>
   `;
 }

@@ -15,6 +15,7 @@ import { HostStatus, ProgressBar } from "../parts/status.js";
 import { Table } from "../parts/table.js";
 import { Time } from "../parts/time.js";
 import { TrendChart } from "../parts/trend-chart.js";
+import { UpdateCounts } from "../parts/updates.js";
 
 const maxCauses = 8;
 const exceptions = ["drifted", "failed", "updating", "offline", "not-applied", "no-agent", "not-provisioned"];
@@ -183,7 +184,13 @@ export default function Overview({ org }) {
           <${Screen} file="drift-answers" props=${{ org }} />
           <${Environments} org=${org} environments=${fleet.environments} />
         </div>
-        <div class="stack"><${OpenRollouts} org=${org} />${may("read", org) && html`<${Activity} org=${org} />`}</div>
+        <div class="stack">
+          <${OpenRollouts} org=${org} />
+          <${Card} title="Updates" actions=${link(orgURL(org, "inventory", "updates"), "All updates")}>
+            <div class="padded"><${UpdateCounts} org=${org} /></div>
+          <//>
+          ${may("read", org) && html`<${Activity} org=${org} />`}
+        </div>
       </div>
     </div>
   `;

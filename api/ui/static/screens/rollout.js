@@ -8,6 +8,7 @@ import { clock, command, count, number, sentence } from "../text.js";
 import { ErrorMessage } from "../parts/error.js";
 import { HostGrid, worstFirst } from "../parts/host-grid.js";
 import { useProgressAnnouncement } from "../parts/notification.js";
+import { HostOutput, Output, useOutput } from "../parts/output.js";
 import { Card, Page } from "../parts/page.js";
 import { StatusTag } from "../parts/status.js";
 import { Steps, took } from "../parts/steps.js";
@@ -35,6 +36,7 @@ function describeActions({ counts }) {
       text: `${count(counts.pending, "pending host")} will not be changed. Running steps finish first.`,
       danger: true,
     },
+    kill: { verb: "Kill commands", text: "Kills the running commands with their child processes. No further host begins.", danger: true },
   };
 }
 
@@ -49,12 +51,14 @@ function laterSteps(rollout, action, rows) {
 function confirmAction(org, rollout, action, rows, host = "") {
   const description = describeActions(rollout)[action];
   const verb = host ? `Retry ${host.split("/")[1]}` : description.verb;
+  const kill = action === "kill" || undefined;
+  if (kill) action = "cancel";
   confirmWrite({
     ...description,
     verb,
     title: `${verb}: ${inWords(rollout.description)}`,
-    request: { method: "PUT", path: orgPath(org, "rollouts", rollout.id, `_${action}`), query: { host } },
-    command: command("rollout", action, rollout.id, { host, org }),
+    request: { method: "PUT", path: orgPath(org, "rollouts", rollout.id, `_${action}`), query: { host, kill } },
+    command: command("rollout", action, rollout.id, { host, kill, org }),
     known: laterSteps(rollout, action, rows),
     noWaves: action !== "revert",
     onDone: ({ data }) => data.id && data.id !== rollout.id && navigate(orgURL(org, "rollouts", data.id)),
@@ -75,6 +79,8 @@ function Origin({ org, rollout }) {
       ${waves?.canary && html`<span>canary <b>${waves.canary}</b></span>`}
       ${waves?.batch && html`<span>batches of <b>${waves.batch}</b></span>`}
       ${waves?.maxFailures > 0 && html`<span>stops after <b>${count(waves.maxFailures, "failure")}</b></span>`}
+      ${waves?.check && html`<span>checked by <b class="mono">${waves.check}</b></span>`}
+      ${waves?.soak && html`<span>soaks for <b>${waves.soak}</b></span>`}
       ${other(rollout.reverts, "View reverted rollout")}${other(rollout.replacedBy, "View later rollout")}
       ${rollout.request && may("read", org) && html`<a class="link" href=${audit}>View audit entry</a>`}
     </div>
@@ -97,12 +103,26 @@ function Progress({ rollout, hosts }) {
   `;
 }
 
+const rebootWords = { done: "rebooted", "not needed": "no reboot needed", pending: "needs a reboot", failed: "the reboot failed" };
+
+/** outcome says what a patch, a reboot and a check did on a host. */
+const outcome = ({ packages, reboot, check }) =>
+  [packages?.length > 0 && count(packages.length, "package"), rebootWords[reboot], check && (check === "soaking" ? check : `check ${check}`)].filter(Boolean).join(", ");
+
+const packageColumns = [
+  { title: "Package", class: "anywhere", value: (row) => row.name },
+  { title: "Before", class: "mono muted anywhere", value: (row) => row.before },
+  { title: "After", class: "mono anywhere", value: (row) => row.after },
+];
+
 /** HostTable lists the first hosts of a group. With retry, each has a button that calls it. */
 function HostTable({ title, rows, current, retry }) {
   const [limit, setLimit] = useState(param("state") ? 100 : 6);
   const button = (row) => retry && html`<button class="link" aria-label="Retry ${row.host}" onClick=${() => retry(row)}>Retry</button>`;
   const step = (row) =>
-    row.state === "running" ? html`<span class="status running">${row.step}</span>` : sentence(row.reason ?? row.step);
+    row.state === "running"
+      ? html`<span class="status running">${row.step ?? sentence(row.reason ?? outcome(row))}</span>`
+      : sentence(row.reason ?? (outcome(row) || row.step));
   const columns = [
     { title, class: "truncate", width: 200, value: (row) => row.host, href: (row) => urlWith({ host: hostKey(row) }) },
     { title: "Step", class: "muted truncate optional", cell: step },
@@ -134,7 +154,7 @@ function Failures({ rows, ...table }) {
   `;
 }
 
-function Hosts({ org, rollout, hosts }) {
+function Hosts({ org, rollout, hosts, groups }) {
   const byState = Object.groupBy(hosts, (row) => row.state);
   const filter = param("state");
   const states = worstFirst.filter((state) => byState[state] || state === filter);
@@ -156,18 +176,20 @@ function Hosts({ org, rollout, hosts }) {
         ${shown.map(group)}
         ${filter && shown.length === 0 && html`<p class="padded muted">No matches. <a class="link" href=${urlWith({ state: "" })}>Clear</a></p>`}
       <//>
-      ${current && html`<${HostSteps} org=${org} row=${current} />`}
+      ${current && html`<${HostSteps} org=${org} row=${current} groups=${groups.filter((group) => group.hosts.includes(hostKey(current)))} />`}
     </div>
   `;
 }
 
-function HostSteps({ org, row }) {
+function HostSteps({ org, row, groups }) {
   const { environment, host } = row;
   const paths = (row.changes ?? []).map((n) => hostPath(org, environment, host, "changes", n));
   return html`
-    <${Card} class="sticky" title=${host} actions=${html`<a class="link" href=${hostURL(org, environment, host)}>Open host</a>`}>
+    <${Card} class="sticky" title=${host} note=${outcome(row)} actions=${html`<a class="link" href=${hostURL(org, environment, host)}>Open host</a>`}>
       ${paths.map((path) => html`<${Steps} key=${path} path=${path} />`)}
-      ${paths.length === 0 && html`<p class="padded muted">${sentence(row.error ?? row.reason ?? "no step runs on the machine")}</p>`}
+      ${row.packages?.length > 0 && html`<div class="result"><${Table} label="Updated packages" rows=${row.packages} columns=${packageColumns} /></div>`}
+      <${HostOutput} groups=${groups} />
+      ${paths.length + groups.length === 0 && html`<p class="padded muted">${sentence(row.error ?? row.reason ?? "no step runs on the machine")}</p>`}
     <//>
   `;
 }
@@ -177,7 +199,10 @@ export default function Rollout({ org, rollout: id }) {
   const { data: rollout, error } = useData(orgPath(org, "rollouts", id), onChanges);
   const hosts = useData(orgPath(org, "rollouts", id, "hosts", ""), onChanges).data?.items ?? [];
   useProgressAnnouncement(rollout);
-  const offered = rollout ? Object.entries(describeActions(rollout)).filter(([action]) => rollout.actions?.includes(action)) : [];
+  const output = useOutput(org, rollout, hosts);
+  const kills = output.command && rollout.counts.running > 0 && hosts.every((row) => may("operate", org, row.environment, row.host));
+  const offers = ([action]) => (action === "kill" ? kills : rollout.actions?.includes(action));
+  const offered = rollout ? Object.entries(describeActions(rollout)).filter(offers) : [];
   const button = ([action, { verb, danger = false }]) => html`
     <button key=${action} class="btn ${danger ? "danger" : ""}" onClick=${() => confirmAction(org, rollout, action, hosts)}>${verb}</button>
   `;
@@ -189,6 +214,15 @@ export default function Rollout({ org, rollout: id }) {
     ${rollout && html`<${Origin} org=${org} rollout=${rollout} />`}
     <${ErrorMessage} error=${error} />
     ${rollout?.reason && rollout.state !== "running" && html`<p class="notice drift" role="status">${sentence(rollout.reason)}</p>`}
-    ${rollout && html`<div class="stack"><${Progress} rollout=${rollout} hosts=${hosts} /><${Hosts} org=${org} rollout=${rollout} hosts=${hosts} /></div>`}
+    ${
+      rollout &&
+      html`
+      <div class="stack">
+        <${Progress} rollout=${rollout} hosts=${hosts} />
+        <${Output} org=${org} rollout=${rollout} output=${output} />
+        <${Hosts} org=${org} rollout=${rollout} hosts=${hosts} groups=${output.groups} />
+      </div>
+    `
+    }
   `;
 }

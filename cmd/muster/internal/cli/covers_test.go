@@ -34,6 +34,7 @@ func uncovered() map[string]string {
 		"boot.files.show":                   "for installers",
 		"boot.token.show":                   "for installers",
 		"boot.report":                       "for installers",
+		"host.terminal.show":                "for browsers",
 		"host.machine.vnc.ws.show":          "for browsers",
 		"login.oidc.begin":                  "for browsers",
 		"login.oidc.callback":               "for browsers",

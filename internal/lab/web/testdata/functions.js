@@ -2,6 +2,7 @@
 async (load) => {
   const modules = [
     "api",
+    "cast",
     "fleet",
     "query",
     "router",
@@ -53,6 +54,16 @@ async (load) => {
   check(() => ui.resultURL({ type: "host", path: "/organizations/a/environments/b%20c/hosts/d" }), "/o/a/hosts/b%20c/d");
   check(() => JSON.stringify(ui.parseJSON('{"a":[3.10,9007199254740993,1.5]}')), '{"a":[3.10,9007199254740993,1.5]}');
   check(() => ["8080", "3.10", "true", "[1]", "a"].map(ui.settingValue), [8080, "3.10", true, [1], "a"]);
+  check(() => ui.argvOf({ line: " df  -h /" }), ["df", "-h", "/"]);
+  for (const line of ["a | b", "A=1 b", "echo $HOME", "ls *", "echo 'a b'"]) check(() => ui.argvOf({ line }), ["sh", "-c", line]);
+  check(() => ui.argvOf({ line: `a="b c" '' $d`, scripted: true }), ["a=b c", "", "$d"]);
+  check(() => ui.parseCast('{"width":1e9,"height":-1}\n[2,"r","99999x30"]\n[1,"m","exec: ls"]\nnull\n[3,"o",7]\n[4,"o","cut'), {
+    size: [500, 2],
+    frames: [{ time: 2, size: [500, 30] }],
+    markers: [{ time: 2, text: "exec: ls" }],
+    length: 2,
+    damaged: 3,
+  });
   check(
     () => ui.flatten({ a: [1, { b: null }] }).map(Object.values),
     [

@@ -1,0 +1,209 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/coder/websocket"
+	"github.com/coder/websocket/wsjson"
+	"golang.org/x/crypto/ssh"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+const (
+	maxTerminalSize = 1000 // columns, and rows
+	maxUnshown      = 16   // messages of output that the page has not confirmed
+	shellTimeout    = 30 * time.Second
+)
+
+// terminalRequest is a text message of the page: a new size, or the confirmation of one message of output.
+type terminalRequest struct {
+	Columns int  `json:"columns"`
+	Rows    int  `json:"rows"`
+	Shown   bool `json:"shown"`
+}
+
+// terminalStatus is a text message to the page: first that the shell runs, and last why the session has ended.
+type terminalStatus struct {
+	Ready  bool   `json:"ready,omitempty"`
+	Text   string `json:"text,omitempty"`
+	Failed bool   `json:"failed,omitempty"`
+}
+
+// parseTerminalRequest returns an error for anything but a confirmation or a size within the limits.
+func parseTerminalRequest(message []byte) (r terminalRequest, err error) {
+	if json.Unmarshal(message, &r) != nil || !r.Shown && !r.hasSize() {
+		return r, errors.New("the page sent an invalid message")
+	}
+	return r, nil
+}
+
+func (r terminalRequest) hasSize() bool {
+	return min(r.Columns, r.Rows) >= 1 && max(r.Columns, r.Rows) <= maxTerminalSize
+}
+
+// relayTerminal is the SSH client of a page. Binary messages are the input and the output of a shell.
+func relayTerminal(c *call, view *state.View, at scope) (any, error) {
+	account := cmp.Or(c.query.Get("account"), "root")
+	if err := c.checkSession(view, at, account); err != nil {
+		return nil, err
+	}
+	var size terminalRequest
+	size.Columns, _ = strconv.Atoi(cmp.Or(c.query.Get("columns"), "80")) // an error gives no valid size
+	size.Rows, _ = strconv.Atoi(cmp.Or(c.query.Get("rows"), "24"))
+	if !size.hasSize() {
+		return nil, model.Errorf(model.Invalid, "columns, rows: give numbers from 1 to %d", maxTerminalSize)
+	}
+	if !wantsWebSocket(c.req) {
+		c.header.Set("Upgrade", "websocket")
+		return nil, &statusError{http.StatusUpgradeRequired, model.Errorf(model.Invalid, "this address takes a WebSocket, such as that of the web interface")}
+	}
+	// Browsers do not show a page why a WebSocket was refused, so the machine's refusal is a message.
+	socket, err := c.acceptWebSocket()
+	if err != nil {
+		return reply{sent: true}, nil //nolint:nilerr // it has answered
+	}
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	ctx, cancel := context.WithCancel(c.conn)
+	defer cancel()
+	wg.Go(func() { keepOpen(ctx, socket) })
+
+	end := terminalStatus{Failed: true}
+	if session, err := c.openHostSession(view, at, account, model.ClientBrowser); err != nil {
+		end.Text = err.Error()
+	} else {
+		t := &terminal{socket: socket, session: session, unshown: make(chan struct{}, maxUnshown)}
+		end = t.run(ctx, &wg, account, size)
+	}
+	last, stop := context.WithTimeout(ctx, 5*time.Second)
+	defer stop()
+	_ = wsjson.Write(last, socket, end) // the page may be gone
+	_ = socket.Close(websocket.StatusNormalClosure, "")
+	return reply{sent: true}, nil
+}
+
+// terminal joins a WebSocket and a session.
+type terminal struct {
+	socket  *websocket.Conn
+	session *hostSession
+	unshown chan struct{} // has an element for each message that the page has not confirmed
+}
+
+// run relays a shell until it ends, and closes the session. It leaves goroutines in wg, which end with the socket.
+func (t *terminal) run(ctx context.Context, wg *sync.WaitGroup, account string, size terminalRequest) terminalStatus {
+	defer t.session.Close()
+	late := time.AfterFunc(shellTimeout, func() { _ = t.session.Close() })
+	sh, err := startShell(t.session, account, size)
+	late.Stop()
+	if err != nil {
+		return terminalStatus{Text: cmp.Or(t.session.Reason(), "the machine started no shell: "+err.Error()), Failed: true}
+	}
+	_ = wsjson.Write(ctx, t.socket, terminalStatus{Ready: true}) // reading fails, too
+
+	open, lost := context.WithCancel(ctx)
+	defer lost()
+	wg.Go(func() {
+		defer lost()
+		_ = sh.client.Wait() // the session knows the reason
+	})
+	wg.Go(func() {
+		defer t.session.Close()
+		t.relayInput(ctx, sh)
+	})
+	t.relayOutput(ctx, open, sh.output)
+	var exit *ssh.ExitError
+	switch err := sh.Wait(); {
+	case err == nil:
+		return terminalStatus{Text: "the shell has ended"}
+	case errors.As(err, &exit):
+		return terminalStatus{Text: fmt.Sprintf("the shell has ended with status %d", exit.ExitStatus())}
+	}
+	return terminalStatus{Text: cmp.Or(t.session.Reason(), "the connection to the machine was lost"), Failed: true}
+}
+
+// relayInput ends when the page closes the socket or sends an invalid message.
+func (t *terminal) relayInput(ctx context.Context, sh *shell) {
+	for {
+		kind, message, err := t.socket.Read(ctx)
+		if err != nil {
+			return
+		}
+		if kind == websocket.MessageBinary {
+			_, _ = sh.input.Write(message) // the shell may have ended, but its output must still be confirmed
+			continue
+		}
+		switch request, err := parseTerminalRequest(message); {
+		case err != nil:
+			return
+		case request.Shown:
+			select {
+			case <-t.unshown:
+			default:
+			}
+		default:
+			_ = sh.WindowChange(request.Rows, request.Columns) // as for input
+		}
+	}
+}
+
+// relayOutput sends output no faster than the page shows it, since a browser would buffer all of it. Once open has ended, it sends
+// the rest at once.
+func (t *terminal) relayOutput(ctx, open context.Context, output io.Reader) {
+	buffer := make([]byte, 16<<10)
+	for {
+		n, err := output.Read(buffer)
+		if err != nil {
+			return
+		}
+		select {
+		case t.unshown <- struct{}{}:
+		case <-open.Done():
+		}
+		limited, cancel := context.WithTimeout(ctx, shellTimeout)
+		err = t.socket.Write(limited, websocket.MessageBinary, buffer[:n])
+		cancel()
+		if err != nil {
+			_ = t.session.Close()
+			return
+		}
+	}
+}
+
+// shell is a login shell on a terminal of a machine.
+type shell struct {
+	*ssh.Session
+	client *ssh.Client
+	input  io.Writer
+	output io.Reader
+}
+
+// startShell fails unless the machine proves that it has the host key of the session. Closing the session frees all that it has started.
+func startShell(session *hostSession, account string, size terminalRequest) (*shell, error) {
+	config := &ssh.ClientConfig{User: account, HostKeyCallback: ssh.FixedHostKey(session.HostKey)}
+	conn, channels, requests, err := ssh.NewClientConn(session, "", config)
+	if err != nil {
+		return nil, err
+	}
+	sh := &shell{client: ssh.NewClient(conn, channels, requests)}
+	if sh.Session, err = sh.client.NewSession(); err != nil {
+		return nil, err
+	}
+	sh.input, _ = sh.StdinPipe() // they fail only after the start
+	sh.output, _ = sh.StdoutPipe()
+	if err := sh.RequestPty("xterm-256color", size.Rows, size.Columns, nil); err != nil {
+		return nil, err
+	}
+	_ = sh.Setenv("LANG", "C.UTF-8") // the page decodes UTF-8; a machine may refuse the variable
+	return sh, sh.Shell()
+}
