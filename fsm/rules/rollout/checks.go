@@ -68,7 +68,7 @@ func (w World) check(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostR
 	row.Check = model.CheckRunning
 	err := agents.StartExecution(tx, row, model.ExecutionSpec{
 		Name: checkExecution, Kind: model.ExecuteCommand, Limit: checkLimit, Expires: checkLimit,
-		Payload: model.ToJSON(model.CommandPayload{Argv: []string{"/bin/sh", "-c", ro.Waves.Check}, Repeat: true}),
+		Payload: model.ToJSON(model.CommandPayload{Argv: []string{"sh", "-c", ro.Waves.Check}, Repeat: true}),
 	})
 	return cmp.Or(err, state.Put(tx, row))
 }
