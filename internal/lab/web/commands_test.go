@@ -30,7 +30,8 @@ func TestCommandShowsLiveLinesAndGroupsEqualResults(t *testing.T) {
 		must(t, os.Rename(roots[i]+"/new", roots[i]+"/result"))
 	}
 	p.See("Failed on 1 host db1 exit status 1 <b>began-42 disk full", "Succeeded on 2 hosts web1, web2", "all fine")
-	inspect(p, "command")
+	p.Axe()
+	p.Screenshot("command")
 	checkReflow(p)
 
 	auditor := s.NewUser("command-auditor", "{O}/groups/auditors").Open(p.Eval("location.pathname"))
@@ -41,6 +42,19 @@ func TestCommandShowsLiveLinesAndGroupsEqualResults(t *testing.T) {
 	auditor.Click("Select web1")
 	auditor.See("Install updates")
 	wantAbsent(t, "the actions of an auditor", auditor.Text(), "Run command")
+
+	p.Visit("{O}/hosts?q=web")
+	p.Click("css:th input")
+	p.Click("Run command")
+	p.Fill("Command", "true")
+	p.Click("Rollout:")
+	p.Fill("Check", "cat result")
+	p.Fill("Soak", "1s")
+	p.See("with a check, soak for 1s")
+	runShownCommand(p, " --dry-run")
+	submit(p)
+	p.See("checked by cat result", "2 succeeded", "Check passed", "all fine")
+	p.Screenshot("command-check")
 
 	p.Visit("{O}/hosts/Production/web1")
 	p.Click("More actions")

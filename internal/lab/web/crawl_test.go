@@ -20,6 +20,7 @@ import (
 func crawl(p *Page, deep bool, check func(address string)) {
 	p.t.Helper()
 	ids := regexp.MustCompile(`=[^&]*|rollouts/.*|web-\d+`)
+	passedOver := regexp.MustCompile(`^/api|level=|/terminal/`) // a terminal needs a document of its own
 	seen := map[string]bool{}
 	for queue := []string{p.Eval("location.pathname")}; len(queue) > 0; queue = queue[1:] {
 		p.Visit(queue[0])
@@ -34,7 +35,7 @@ func crawl(p *Page, deep bool, check func(address string)) {
 			if !deep {
 				kind, _, _ = strings.Cut(kind, "?")
 			}
-			if strings.HasPrefix(link, "/") && !strings.HasPrefix(link, "/api") && !strings.Contains(link, "level=") && !seen[kind] {
+			if strings.HasPrefix(link, "/") && !passedOver.MatchString(link) && !seen[kind] {
 				seen[kind] = true
 				queue = append(queue, link)
 			}
@@ -132,6 +133,9 @@ func TestHostileTextIsShownAsText(t *testing.T) {
 			return slices.ContainsFunc(withText, matches)
 		})
 	}
+	p.Go("{O}/terminal" + strings.Repeat("/"+url.PathEscape(hostileName), 2))
+	p.See("Not connected")
+	check("the terminal")
 	site := *p.server
 	site.User, site.Password = lab.shared.User, lab.shared.Password
 	p = site.Open("/users")

@@ -48,7 +48,7 @@ func connect(p *Page) {
 func enter(p *Page, line string) {
 	p.t.Helper()
 	waitFocus(p, ".xterm textarea", "")
-	p.Press(line + kb.Enter)
+	typeKeys(p, line+"\r")
 }
 
 // hostileOutput sets the title and the clipboard, makes a link, asks for reports, and scrolls, tabulates and repeats two billion times.
@@ -59,7 +59,7 @@ const allowsInlineStyles = `(await fetch(location.href)).headers.get("Content-Se
 
 func TestTerminalIsRecordedAndPlayed(t *testing.T) {
 	t.Parallel()
-	s := lab.Organization(t, "Terminal")
+	s := lab.Organization(t, "Shells")
 	root := startAgent(s, "web1", "")
 	must(t, os.WriteFile(root+"/hostile", []byte("printf '"+hostileOutput+"'"), 0o644))
 	p := s.Open("{O}/hosts/Production/web1")
@@ -114,7 +114,7 @@ func checkUnharmed(p *Page) {
 
 func TestTerminalSaysWhyItEndsOrIsRefused(t *testing.T) {
 	t.Parallel()
-	s := lab.Organization(t, "Refused terminal")
+	s := lab.Organization(t, "Refused shells")
 	keys := filepath.Join(t.TempDir(), "keys")
 	must(t, os.WriteFile(keys, []byte("ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIOMqqnkVzrm0SdG6UOoqKLsabgH5C9okWi0dh2l9GKJl\n"), 0o600))
 	startAgent(s, "open", "")

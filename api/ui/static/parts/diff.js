@@ -50,9 +50,10 @@ function Line({ kind, before, after, text }) {
   `;
 }
 
-/** Diff shows a unified diff. */
+/** Diff shows a unified diff. Other text, like the versions of a patch, is shown as it is. */
 export function Diff({ text, label = "Difference", split }) {
   const [all, setAll] = useState(false);
+  if (!/^(@@|---) /m.test(text)) return html`<pre class="diff code" tabindex="0" role="group" aria-label=${label}>${text}</pre>`;
   const lines = parseDiff(text);
   const shown = all ? lines : lines.slice(0, maxLines);
   return html`

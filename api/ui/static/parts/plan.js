@@ -128,13 +128,14 @@ export function Plan({ plan }) {
   if (plan.untried)
     return html`<div class="plan"><p class="muted">This request takes effect at once. The server cannot preview it.</p></div>`;
   const hosts = affectedHosts(plan);
+  const effect = plan.effect ?? "will change";
   const groups = groupsOf(plan);
   const risks = new Set(plan.hosts?.flatMap((host) => host.changes ?? []).flatMap((change) => change.risk ?? []));
   const warnings = Map.groupBy(plan.hosts?.flatMap(warningsOf) ?? [], (host) => host.warning);
   const exception = (kind, word) => (group) => html`<p class=${kind}>${word} ${hostNames(group.hosts)}: ${group.reason}</p>`;
   return html`
     <div class="plan">
-      <p role="status"><strong>Plan: ${hosts ? `${count(hosts, "host")} will change` : "no host will change"}</strong></p>
+      <p role="status"><strong>Plan: ${hosts ? `${count(hosts, "host")} ${effect}` : `no host ${effect}`}</strong></p>
       ${groups.length === 0 && html`<p class="muted">${objectsText(plan.objects ?? [])}</p>`}
       ${plan.refused?.map(exception("removed", "Would fail on"))} ${plan.skipped?.map(exception("muted", "Skips"))}
       ${plan.warnings?.map((warning) => html`<p class="differs">Selector: ${warning}</p>`)}

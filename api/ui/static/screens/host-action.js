@@ -59,7 +59,7 @@ const returnField = {
 /**
  * Each action has its verb and the words of its command, and may have an explanation, fields, and a function that makes the body of its
  * request from their values. Fields are made of {values, applications, installed, environments, secret}. argv returns the words after "--".
- * With follow, the screen of the rollout opens.
+ * With follow, the screen of the rollout opens. effect replaces "will change" in the plan.
  */
 const actions = {
   "reapply-drift": {
@@ -127,6 +127,7 @@ const actions = {
   command: {
     verb: "Run",
     title: "Run command",
+    effect: "will run it",
     follow: true,
     fields: ({ values: { scripted } }) => [
       {
@@ -161,6 +162,7 @@ const actions = {
   },
   reboot: {
     verb: "Reboot",
+    effect: "will reboot",
     on: "",
     danger: true,
     follow: true,
@@ -216,8 +218,6 @@ const actions = {
     fields: () => [{ name: "verb", label: "Action", options: powerVerbs }],
     words: ({ verb }) => ["machine", verb],
   },
-  patch: { verb: "Install updates", words: () => ["host", "patch"] },
-  reboot: { verb: "Reboot", on: "", words: () => ["host", "reboot"] },
   lock: { verb: "Lock", on: "", text: "A locked machine cannot be shut down or deleted.", words: () => ["machine", "lock"] },
   unlock: { verb: "Unlock", on: "", words: () => ["machine", "unlock"] },
   forget: {
@@ -271,7 +271,19 @@ function useTargets(org, q) {
 
 /** HostAction asks for what an action needs, and shows its plan for the hosts of the query q. preset has values that are known. */
 export default function HostAction({ org, action, q, preset = {}, onDone, onClose }) {
-  const { verb, title = verb, on = "on", text, danger, fields: fieldsOf, body = (given) => given, words, argv, follow } = actions[action];
+  const {
+    verb,
+    title = verb,
+    on = "on",
+    text,
+    danger,
+    fields: fieldsOf,
+    body = (given) => given,
+    words,
+    argv,
+    follow,
+    effect,
+  } = actions[action];
   const [values, setValues] = useState(preset);
   const targets = useTargets(org, q);
   const reads = fieldsOf && may("read", org);
@@ -307,7 +319,7 @@ export default function HostAction({ org, action, q, preset = {}, onDone, onClos
   return html`
     <${WriteDialog} title=${[title, on, targets.name].filter(Boolean).join(" ")} verb=${verb} danger=${danger} request=${request}
       command=${command(...words(values, secret), { q, org }) + (tail ? ` -- ${tail}` : "")} typeName=${needsName && targets.name}
-      checked=${action === "patch" || action === "reboot"} onDone=${done} onClose=${onClose}>
+      known=${{ effect }} checked=${action === "patch" || action === "reboot"} onDone=${done} onClose=${onClose}>
       ${text && html`<p class="muted">${text}</p>`}${fields.map(field)}
       ${action === "install" && html`<${AddFromLibrary} org=${org} onDone=${(application) => setValues({ application })} />`}
       ${action === "set" && html`<datalist id="declared-keys">${[...keys].map((key) => html`<option value=${key} />`)}</datalist>`}

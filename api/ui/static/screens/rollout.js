@@ -77,7 +77,7 @@ function Origin({ org, rollout }) {
       <span>started <b>${clock(rollout.created)}</b>, <${Time} value=${rollout.created} /></span>
       ${rollout.ended && html`<span>took <b>${took({ started: rollout.created, ended: rollout.ended })}</b></span>`}
       ${waves?.canary && html`<span>canary <b>${waves.canary}</b></span>`}
-      ${waves?.batch && html`<span>batches of <b>${waves.batch}</b></span>`}
+      ${waves?.batch && waves.batch !== "all" && html`<span>batches of <b>${waves.batch}</b></span>`}
       ${waves?.maxFailures > 0 && html`<span>stops after <b>${count(waves.maxFailures, "failure")}</b></span>`}
       ${waves?.check && html`<span>checked by <b class="mono">${waves.check}</b></span>`}
       ${waves?.soak && html`<span>soaks for <b>${waves.soak}</b></span>`}
@@ -107,7 +107,13 @@ const rebootWords = { done: "rebooted", "not needed": "no reboot needed", pendin
 
 /** outcome says what a patch, a reboot and a check did on a host. */
 const outcome = ({ packages, reboot, check }) =>
-  [packages?.length > 0 && count(packages.length, "package"), rebootWords[reboot], check && (check === "soaking" ? check : `check ${check}`)].filter(Boolean).join(", ");
+  [
+    packages?.length > 0 && count(packages.length, "package"),
+    rebootWords[reboot],
+    check && (check === "soaking" ? check : `check ${check}`),
+  ]
+    .filter(Boolean)
+    .join(", ");
 
 const packageColumns = [
   { title: "Package", class: "anywhere", value: (row) => row.name },
