@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
@@ -38,10 +39,11 @@ const (
 )
 
 // firstScript identifies the machine, and repeats that for a minute while the cluster has no leader. It takes the URL of the second request.
+// Strings are hexadecimal, since iPXE escapes neither & nor +.
 const firstScript = `#!ipxe
 set tries:int32 0
 :ask
-imgfetch --name muster %s&mac=${netX/mac}&platform=${platform}&uuid=${uuid}&serial=${serial:uristring}&manufacturer=${manufacturer:uristring}&product=${product:uristring} && goto run ||
+imgfetch --name muster %s&mac=${netX/mac}&platform=${platform}&uuid=${uuid}&serial=${serial:hexraw}&manufacturer=${manufacturer:hexraw}&product=${product:hexraw} && goto run ||
 inc tries
 iseq ${tries} 30 && exit 1 ||
 sleep 2
@@ -210,9 +212,13 @@ func (s *Service) script(ctx context.Context, req drivers.BootRequest) ([]byte, 
 
 // parseRequest reads the query that firstScript sends.
 func parseRequest(q url.Values) (r drivers.BootRequest, ok bool) {
+	text := func(key string) string {
+		decoded, _ := hex.DecodeString(q.Get(key)) // it only describes the machine
+		return string(decoded)
+	}
 	r = drivers.BootRequest{
 		ID: q.Get("boot"), Failed: q.Has("failed"), Firmware: "bios",
-		UUID: q.Get("uuid"), Serial: q.Get("serial"), Manufacturer: q.Get("manufacturer"), Product: q.Get("product"),
+		UUID: q.Get("uuid"), Serial: text("serial"), Manufacturer: text("manufacturer"), Product: text("product"),
 	}
 	if q.Get("platform") == "efi" {
 		r.Firmware = "uefi"

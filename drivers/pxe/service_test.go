@@ -72,7 +72,7 @@ func FuzzProxyReply(f *testing.F) {
 }
 
 func FuzzBootRequest(f *testing.F) {
-	f.Add("boot=A&mac=52%3A54%3A00%3AAB%3A00%3A01&platform=efi&serial=a%20b")
+	f.Add("boot=A&mac=52%3A54%3A00%3AAB%3A00%3A01&platform=efi&serial=612062")
 	f.Fuzz(func(t *testing.T, query string) {
 		q, _ := url.ParseQuery(query)
 		if r, ok := parseRequest(q); ok && (len(r.MAC) != 17 || len(r.ID) > maxIDLength || strings.ContainsAny(r.MAC+r.ID, " \n&$")) {

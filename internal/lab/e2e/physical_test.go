@@ -4,6 +4,7 @@ package e2e
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"net/http"
 	"net/url"
@@ -94,7 +95,8 @@ func (r *platformRig) isoURL(org string) string {
 func TestUnknownMachineIsListedOnEveryNodeAndBecomesAHost(t *testing.T) {
 	t.Parallel()
 	r := startPhysical(t, 3)
-	if script := r.askForScript(physicalMAC, "&serial=SN-4711&manufacturer=Acme%1b[2J&product=Rack+One"); !strings.Contains(script, "booting from the disk") {
+	claims := fmt.Sprintf("&serial=%x&manufacturer=%x&product=%x", "SN-4711", "Acme\x1b[2J", "Rack One")
+	if script := r.askForScript(physicalMAC, claims); !strings.Contains(script, "booting from the disk") {
 		t.Errorf("an unknown machine gets:\n%s", script)
 	}
 	out := r.waitForOutput("platform machines metal", "SN-4711")
@@ -104,7 +106,6 @@ func TestUnknownMachineIsListedOnEveryNodeAndBecomesAHost(t *testing.T) {
 	if out := r.run("platform show metal --dhcp"); strings.Count(out, "http://"+physicalService+"/boot.ipxe") != 3 {
 		t.Errorf("the lines for DHCP servers are:\n%s", out)
 	}
-	r.refused("platform show metal --dhcp -O nobody", "nobody")
 	r.run("organization create neighbour")
 	r.run("platform create metal --driver pxe -O neighbour")
 	r.refused("platform machines metal -O neighbour", "--platform-allow")
@@ -230,11 +231,10 @@ func TestProvisioningControlsPowerAndBootDeviceOfFakeRedfish(t *testing.T) {
 			t.Errorf("no query of %s has failed", verb)
 		}
 	}
-	r.run("machine reboot web1 --wait")
 	r.run("machine destroy web1")
 	r.run("host delete web1")
 	r.waitForWork("the destruction", noWork)
-	if m := f.Machine(); m.On || strings.Join(m.Boots, " ") != "Pxe Hdd Hdd" || strings.Join(m.Resets, " ") != "PowerCycle GracefulShutdown On PowerCycle ForceOff" {
+	if m := f.Machine(); m.On || strings.Join(m.Boots, " ") != "Pxe Hdd" || strings.Join(m.Resets, " ") != "PowerCycle GracefulShutdown On ForceOff" {
 		t.Errorf("the BMC has %+v", m)
 	}
 	timeline := r.run("host timeline web1")

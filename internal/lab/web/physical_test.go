@@ -5,7 +5,6 @@ package web
 import (
 	"fmt"
 	"net/http"
-	"net/url"
 	"os"
 	"testing"
 
@@ -31,7 +30,7 @@ func TestUnknownMachineBecomesAHostInTheBrowser(t *testing.T) {
 	p.See("dhcp-boot=tag:muster-ipxe,http://" + service)
 
 	const vendor = "<img src=x onerror=alert(1)>"
-	resp, err := http.Get("http://" + service + "/machine.ipxe?boot=1&mac=52:54:00:ab:cd:01&serial=SN-4711&manufacturer=" + url.QueryEscape(vendor))
+	resp, err := http.Get(fmt.Sprintf("http://%s/machine.ipxe?boot=1&mac=52:54:00:ab:cd:01&serial=%x&manufacturer=%x", service, "SN-4711", vendor))
 	must(t, err)
 	resp.Body.Close()
 	p.See("52:54:00:ab:cd:01", "Unknown", "SN-4711", vendor)

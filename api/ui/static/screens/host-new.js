@@ -43,7 +43,15 @@ function Form({ org, environments, platforms, distributions, applications }) {
   const { name, description, platform, distribution } = body;
   const request =
     validate(schema, value).length > 0 ? null : { method: "POST", path: orgPath(org, "environments", env, "hosts", ""), body };
-  const line = command("host", "create", name, { description, platform, distribution, install: body.applications?.join(","), setting: mac ? `mac_address=${mac}` : undefined, org, env });
+  const line = command("host", "create", name, {
+    description,
+    platform,
+    distribution,
+    install: body.applications?.join(","),
+    setting: mac ? `mac_address=${mac}` : undefined,
+    org,
+    env,
+  });
   const fields = (errors) => html`<${SchemaForm} schema=${schema} value=${value} onChange=${setValue} errors=${errors} />`;
   const done = () => {
     discard();

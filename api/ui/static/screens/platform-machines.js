@@ -43,7 +43,8 @@ const useColumn = {
 
 function DHCP({ org, name, path }) {
   const { data, error } = useData(`${path}/dhcp`, { on: ["platform"], every: 5000 });
-  const lines = (server) => html`<details><summary>${server.name}: ${server.place}</summary><${CommandLine} text=${server.lines} /></details>`;
+  const lines = (server) =>
+    html`<details><summary>${server.name}: ${server.place}</summary><${CommandLine} text=${server.lines} /></details>`;
   return html`
     <${Card} title="Lines for your DHCP server" note="You need none if a node runs with --pxe-dhcp proxy.">
       <div class="form">
