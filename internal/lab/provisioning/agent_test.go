@@ -83,7 +83,12 @@ func (r *rig) throughStreams(uri string, opened func(*framed.Conn)) *drivers.Age
 	}}
 }
 
-func TestAgentDriverKeepsTheContractWithACutAfterEveryMessage(t *testing.T) {
+// The driver's own test cuts after every message. This one takes a sample, unless MUSTER_TEST_PROVISION is long.
+func TestAgentDriverKeepsTheContractWhenStreamsAreCut(t *testing.T) {
+	every := 13
+	if os.Getenv("MUSTER_TEST_PROVISION") == "long" {
+		every = 1
+	}
 	r := newRig(t, "test")
 	r.virsh("destroy test; undefine test; vol-create-as default-pool base 1M")
 	var left, cuts atomic.Int64
@@ -103,7 +108,7 @@ func TestAgentDriverKeepsTheContractWithACutAfterEveryMessage(t *testing.T) {
 			return c
 		},
 		Cut: func(n int) func() bool {
-			left.Store(int64(n))
+			left.Store(int64(1 + (n-1)*every))
 			return func() bool { return left.Swap(0) <= 0 }
 		},
 	})
