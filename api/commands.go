@@ -109,6 +109,7 @@ func showLiveOutput(c *call, view *state.View, at scope) (any, error) {
 		out.Lines[i].Host = names[out.Lines[i].Host]
 	}
 	if len(out.Lines) > 0 && ro.Actor != c.caller.name {
+		c.at = at // it selects the organization's log
 		err = c.auditSecretRead(c.object(reply{}))
 	}
 	return out, err
