@@ -87,7 +87,7 @@ func (s *session) destination(text string) (account string, params map[string]st
 	} else if env := s.text("environment"); len(names) == 2 && env != "" && env != names[0] {
 		return "", nil, usagef("%s is not in environment %q: leave out --environment", text, env)
 	}
-	s.given("organization", "environment") // they are defaults, so they count as read
+	_, _ = s.text("organization"), s.text("environment") // they are defaults here, so no warning is due if the name has both
 	params = map[string]string{}
 	for i, param := range []string{"org", "env", "host"} {
 		if at := i + len(names) - 3; at >= 0 {
