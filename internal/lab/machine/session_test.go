@@ -303,7 +303,7 @@ func (r *sessionRig) recordReboot() {
 		}
 		return nil
 	})
-	r.client("grep -rl 'reboot -f' "+r.site.Nodes[2].Dir+"/recordings", 1)
+	r.client("grep -rl 'reboot -f' "+r.site.Nodes[2].Dir+"/data/recordings", 1)
 	r.site.Nodes[2].Kill()
 	r.api = r.site.Nodes[1].API() // it has no copy
 	r.waitMuster([]string{"host", "session", "play", s.ID}, "echo x; reboot -f")
