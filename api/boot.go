@@ -10,6 +10,9 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
+// installerAudit begins the audit records of an installer's requests.
+const installerAudit = "installer of "
+
 // maxReportSubject is the length in bytes of a step's name or a question.
 const maxReportSubject = 1024
 
@@ -95,11 +98,11 @@ func (c *call) asInstaller(message string, write func(tx *state.Tx, i *model.Ins
 		if !ok {
 			return model.Errorf(model.NotFound, "the host was deleted")
 		}
-		if err := write(tx, i); err != nil || message == "step" { // the timeline shows audit records too, and has each step already
+		if err := write(tx, i); err != nil {
 			return err
 		}
 		rec := c.record(scope{host: host}, "hosts/"+host.Name+"/instance")
-		rec.EnvID, rec.Read, rec.Message = host.EnvID(), c.isRead(), "installer of "+host.Name+": "+message
+		rec.EnvID, rec.Read, rec.Message = host.EnvID(), c.isRead(), installerAudit+host.Name+": "+message
 		return notify.Audit(tx, i.OrgID, rec)
 	})
 }

@@ -178,11 +178,19 @@ func TestEveryFlavorAddsAnAnswerFileThatRenders(t *testing.T) {
 	s := newSite(t, withMachines).seed()
 	const hosts = inAcme + "/environments/Dev/hosts/"
 	for _, f := range model.Flavors() {
+		parameter, address := "root_ssh_keys", "http://node/agent/install.sh"
+		if f.Name == "windows" {
+			parameter, address = "administrator_password", "/report/"
+		}
 		s.play([]exchange{
-			{"POST", inAcme + "/distributions/?flavor=" + f.Name, `{"name": "` + f.Name + `", "settings": [{"key": "kickstartName", "value": "mine"}]}`, 201, "root_ssh_keys"},
+			{"POST", inAcme + "/distributions/?flavor=" + f.Name, `{"name": "` + f.Name + `", "settings": [{"key": "kickstartName", "value": "mine"}]}`, 201, parameter},
 			{"POST", hosts, `{"name": "` + f.Name + `", "distribution": "` + f.Name + `"}`, 201, ""},
-			{"GET", hosts + f.Name + "/distribution/files/mine", "", 200, "http://node/agent/install.sh"},
+			{"GET", hosts + f.Name + "/distribution/files/mine", "", 200, address},
+			{"POST", hosts + f.Name + "/distribution/settings/", `{"key": "provision.agent", "value": "none"}`, 201, ""},
 		})
+		if a := s.raw("GET", hosts+f.Name+"/distribution/files/mine", ""); !strings.Contains(a.body, "done") || strings.Contains(a.body, "muster-agent") {
+			t.Errorf("%s without an agent: %s", f.Name, a.body)
+		}
 	}
 	s.play([]exchange{
 		{"POST", hosts + "debian/distribution/settings/", `{"key": "root_password_hash", "value": "in clear"}`, 400, "root_password_hash"},
@@ -195,6 +203,9 @@ func TestAnswerFilesHaveAValidHostname(t *testing.T) {
 	s := newSite(t, withMachines).seed()
 	const hosts = inAcme + "/environments/Dev/hosts/"
 	for _, f := range model.Flavors() {
+		if f.Name == "windows" { // cloudbase-init takes the name from the platform's metadata
+			continue
+		}
 		s.play([]exchange{
 			{"POST", inAcme + "/distributions/?flavor=" + f.Name, `{"name": "` + f.Name + `", "settings": [{"key": "kickstartName", "value": "mine"}]}`, 201, ""},
 			{"POST", hosts, `{"name": "Web__1_` + f.Name + `", "distribution": "` + f.Name + `"}`, 201, ""},

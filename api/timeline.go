@@ -89,6 +89,9 @@ func (t *timeline) addEdits() {
 		if err != nil || rec.Read || rec.HostID != t.at.host.ID && (ro == nil || ro.Action != nil) || !filter.may(rec.EnvID, rec.HostID) {
 			return
 		}
+		if strings.HasPrefix(rec.Message, installerAudit) { // its reports are entries of the provisioning
+			return
+		}
 		at, e := l.Time, spec.TimelineEntry{Kind: spec.TimelineEdit, Actor: rec.Actor, Message: rec.Message}
 		if ro != nil {
 			at, e.Rollout = ro.Created, ro.ID
