@@ -188,7 +188,7 @@ func TestEveryFlavorAddsAnAnswerFileThatRenders(t *testing.T) {
 			{"GET", hosts + f.Name + "/distribution/files/mine", "", 200, address},
 			{"POST", hosts + f.Name + "/distribution/settings/", `{"key": "provision.agent", "value": "none"}`, 201, ""},
 		})
-		if a := s.raw("GET", hosts+f.Name+"/distribution/files/mine", ""); !strings.Contains(a.body, "done") || strings.Contains(a.body, "muster-agent") {
+		if a := s.raw("GET", hosts+f.Name+"/distribution/files/mine", ""); !strings.Contains(a.body, "done") || strings.Contains(a.body, "/agent/install.sh") {
 			t.Errorf("%s without an agent: %s", f.Name, a.body)
 		}
 	}
