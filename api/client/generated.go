@@ -2314,6 +2314,8 @@ func (c *Client) DeleteJob(ctx context.Context, org string, job string, opts ...
 //   - [WithBatch]: Reach the hosts in waves of this size: a number, or a percentage such as 25%.
 //   - [WithMaxFailures]: Stop the rollout when this many hosts have failed.
 //   - [WithCanary]: Host that gets the change first, and alone.
+//   - [WithCheck]: Shell command that must succeed on each host after its work. It is repeated for up to 5 minutes.
+//   - [WithSoak]: Watch each host for this long after its check, such as 10m, and check it again.
 func (c *Client) RunJob(ctx context.Context, org string, job string, opts ...Option) (spec.JobResult, error) {
 	return result[spec.JobResult](ctx, c.request("jobs.run", "", opts, org, job))
 }
@@ -2969,7 +2971,7 @@ func (c *Client) GetMachineToken(ctx context.Context, org string, env string, ho
 	return result[spec.EnrolToken](ctx, c.request("host.machine.token", "", opts, org, env, host))
 }
 
-// RebootMachine reboots a machine.
+// RebootMachine reboots a machine through its platform. The work ends when its agent is back.
 //
 //	PUT /organizations/{org}/environments/{env}/hosts/{host}/machine/_reboot
 func (c *Client) RebootMachine(ctx context.Context, org string, env string, host string, opts ...Option) error {
@@ -3466,6 +3468,27 @@ func (c *Client) ListRolloutHosts(ctx context.Context, org string, rollout strin
 	return items[model.RolloutHost](ctx, c.request("rollouts.hosts.list", "", opts, org, rollout))
 }
 
+// GetRolloutOutput returns what the commands of a rollout have printed, with equal results in one group.
+//
+//	GET /organizations/{org}/rollouts/{rollout}/output
+//
+// Options:
+//   - [WithHost]: Only this host.
+//   - [WithAfter]: Leave out the hosts that had ended at this index of an earlier response.
+func (c *Client) GetRolloutOutput(ctx context.Context, org string, rollout string, opts ...Option) (model.RolloutOutput, error) {
+	return result[model.RolloutOutput](ctx, c.request("rollouts.output.show", "", opts, org, rollout))
+}
+
+// GetLiveOutput returns the lines that the running commands of a rollout have printed recently.
+//
+//	GET /organizations/{org}/rollouts/{rollout}/live
+//
+// Options:
+//   - [WithAfter]: The cursor of the previous response.
+func (c *Client) GetLiveOutput(ctx context.Context, org string, rollout string, opts ...Option) (model.LiveOutput, error) {
+	return result[model.LiveOutput](ctx, c.request("rollouts.live.show", "", opts, org, rollout))
+}
+
 // PauseRollout keeps a rollout from starting further hosts.
 //
 //	PUT /organizations/{org}/rollouts/{rollout}/_pause
@@ -3483,6 +3506,9 @@ func (c *Client) ResumeRollout(ctx context.Context, org string, rollout string, 
 // CancelRollout cancels the open changes of a rollout.
 //
 //	PUT /organizations/{org}/rollouts/{rollout}/_cancel
+//
+// Options:
+//   - [WithKill]: Also kill the commands that are running.
 func (c *Client) CancelRollout(ctx context.Context, org string, rollout string, opts ...Option) (model.Rollout, error) {
 	return result[model.Rollout](ctx, c.request("rollouts.cancel", "", opts, org, rollout))
 }
@@ -3505,6 +3531,8 @@ func (c *Client) RetryRollout(ctx context.Context, org string, rollout string, o
 //   - [WithBatch]: Reach the hosts in waves of this size: a number, or a percentage such as 25%.
 //   - [WithMaxFailures]: Stop the rollout when this many hosts have failed.
 //   - [WithCanary]: Host that gets the change first, and alone.
+//   - [WithCheck]: Shell command that must succeed on each host after its work. It is repeated for up to 5 minutes.
+//   - [WithSoak]: Watch each host for this long after its check, such as 10m, and check it again.
 func (c *Client) RevertRollout(ctx context.Context, org string, rollout string, opts ...Option) (model.Rollout, error) {
 	return result[model.Rollout](ctx, c.request("rollouts.revert", "", opts, org, rollout))
 }
@@ -3517,6 +3545,8 @@ func (c *Client) RevertRollout(ctx context.Context, org string, rollout string, 
 //   - [WithBatch]: Reach the hosts in waves of this size: a number, or a percentage such as 25%.
 //   - [WithMaxFailures]: Stop the rollout when this many hosts have failed.
 //   - [WithCanary]: Host that gets the change first, and alone.
+//   - [WithCheck]: Shell command that must succeed on each host after its work. It is repeated for up to 5 minutes.
+//   - [WithSoak]: Watch each host for this long after its check, such as 10m, and check it again.
 func (c *Client) StartRollout(ctx context.Context, org string, body model.ActionRequest, opts ...Option) (model.Rollout, error) {
 	return result[model.Rollout](ctx, c.request("rollouts.start", "", opts, org).json(body))
 }
@@ -3529,6 +3559,8 @@ func (c *Client) StartRollout(ctx context.Context, org string, body model.Action
 //   - [WithBatch]: Reach the hosts in waves of this size: a number, or a percentage such as 25%.
 //   - [WithMaxFailures]: Stop the rollout when this many hosts have failed.
 //   - [WithCanary]: Host that gets the change first, and alone.
+//   - [WithCheck]: Shell command that must succeed on each host after its work. It is repeated for up to 5 minutes.
+//   - [WithSoak]: Watch each host for this long after its check, such as 10m, and check it again.
 func (c *Client) ApplySite(ctx context.Context, org string, body model.SiteWrites, opts ...Option) (model.Site, error) {
 	return result[model.Site](ctx, c.request("sites.apply", "", opts, org).json(body))
 }
@@ -3545,6 +3577,29 @@ func (c *Client) ListSites(ctx context.Context, org string, opts ...Option) ([]m
 //	GET /organizations/{org}/actions
 func (c *Client) ListActions(ctx context.Context, org string, opts ...Option) ([]model.ActionDefinition, error) {
 	return items[model.ActionDefinition](ctx, c.request("actions.list", "", opts, org))
+}
+
+// RunCommand runs a command or a script once on a host, and returns its rollout.
+//
+//	PUT /organizations/{org}/environments/{env}/hosts/{host}/_run
+func (c *Client) RunCommand(ctx context.Context, org string, env string, host string, body model.HostCommand, opts ...Option) (model.Rollout, error) {
+	return result[model.Rollout](ctx, c.request("hosts.run", "", opts, org, env, host).json(body))
+}
+
+// PatchHost queues a change that installs the updates that a host has last reported. It reads security, reboot, restart and for.
+// If there is nothing to do, the change is done and has no tasks.
+//
+//	PUT /organizations/{org}/environments/{env}/hosts/{host}/_patch
+func (c *Client) PatchHost(ctx context.Context, org string, env string, host string, body model.HostAction, opts ...Option) (model.ChangeView, error) {
+	return result[model.ChangeView](ctx, c.request("hosts.patch", "", opts, org, env, host).json(body))
+}
+
+// RebootHost queues a change that reboots a host through its agent, and ends when the host is back. It reads for.
+// If there is nothing to do, the change is done and has no tasks.
+//
+//	PUT /organizations/{org}/environments/{env}/hosts/{host}/_reboot
+func (c *Client) RebootHost(ctx context.Context, org string, env string, host string, body model.HostAction, opts ...Option) (model.ChangeView, error) {
+	return result[model.ChangeView](ctx, c.request("hosts.reboot", "", opts, org, env, host).json(body))
 }
 
 // PauseHost holds back changes and enforcement on a host for a time. It reads for and reason.
@@ -3610,6 +3665,8 @@ func (c *Client) GetTimeline(ctx context.Context, org string, env string, host s
 //   - [WithBatch]: Reach the hosts in waves of this size: a number, or a percentage such as 25%.
 //   - [WithMaxFailures]: Stop the rollout when this many hosts have failed.
 //   - [WithCanary]: Host that gets the change first, and alone.
+//   - [WithCheck]: Shell command that must succeed on each host after its work. It is repeated for up to 5 minutes.
+//   - [WithSoak]: Watch each host for this long after its check, such as 10m, and check it again.
 func (c *Client) AdoptDrift(ctx context.Context, org string, env string, host string, body model.AdoptRequest, opts ...Option) (model.Adoption, error) {
 	return result[model.Adoption](ctx, c.request("host.drift.adopt", "", opts, org, env, host).json(body))
 }
@@ -3866,6 +3923,8 @@ func (c *Client) ListDocuments(ctx context.Context, org string, opts ...Option) 
 //   - [WithName]: Only packages whose names match this pattern.
 //   - [WithQ]: Only the hosts that this selector matches.
 //   - [WithOlderThan]: Only versions before this one.
+//   - [WithUpdates]: Only packages that have an update, with the offered version.
+//   - [WithSecurity]: Only packages that have a security update, with the offered version.
 func (c *Client) ListInstalledPackages(ctx context.Context, org string, opts ...Option) ([]spec.InstalledPackage, error) {
 	return items[spec.InstalledPackage](ctx, c.request("inventory.packages.list", "", opts, org))
 }
@@ -3907,6 +3966,39 @@ func (c *Client) DeleteDesign(ctx context.Context, org string, design string, op
 //   - [WithLimit]: Return at most this many rows.
 func (c *Client) QueryView(ctx context.Context, org string, design string, view string, opts ...Option) (spec.ViewResult, error) {
 	return result[spec.ViewResult](ctx, c.request("inventory.designs.views.show", "", opts, org, design, view))
+}
+
+// GetSSHHostKey returns the key with which a machine identifies itself in sessions.
+//
+//	GET /organizations/{org}/environments/{env}/hosts/{host}/ssh/key
+func (c *Client) GetSSHHostKey(ctx context.Context, org string, env string, host string, opts ...Option) (spec.SSHHostKey, error) {
+	return result[spec.SSHHostKey](ctx, c.request("host.ssh.key.show", "", opts, org, env, host))
+}
+
+// ListHostSessions returns the caller's sessions and those on hosts that the caller administers, newest first.
+//
+//	GET /organizations/{org}/sessions
+//
+// Options:
+//   - [WithEnvironment]: Only sessions on hosts of this environment.
+//   - [WithHost]: Only sessions on hosts with this name.
+//   - [WithOpen]: With true, only sessions that have not ended.
+func (c *Client) ListHostSessions(ctx context.Context, org string, opts ...Option) ([]model.HostSession, error) {
+	return items[model.HostSession](ctx, c.request("hostsessions.list", "", opts, org))
+}
+
+// GetRecording writes the recording of a session as asciicast v2.
+//
+//	GET /organizations/{org}/sessions/{id}/recording
+func (c *Client) GetRecording(ctx context.Context, org string, id string, w io.Writer, opts ...Option) error {
+	return c.request("hostsessions.recording.show", "", opts, org, id).copyTo(ctx, w)
+}
+
+// KillHostSession ends a session.
+//
+//	POST /organizations/{org}/sessions/{id}/_kill
+func (c *Client) KillHostSession(ctx context.Context, org string, id string, opts ...Option) error {
+	return c.request("hostsessions.kill", "", opts, org, id).run(ctx)
 }
 
 // GetSchedule returns the next times at which a job would run.
@@ -4258,6 +4350,9 @@ func WithBatch(value string) Option { return withQuery("batch", value) }
 // WithCanary sets the query parameter canary.
 func WithCanary(value string) Option { return withQuery("canary", value) }
 
+// WithCheck sets the query parameter check.
+func WithCheck(value string) Option { return withQuery("check", value) }
+
 // WithCheckUse sets the query parameter check_use.
 func WithCheckUse(value bool) Option { return withQuery("check_use", value) }
 
@@ -4291,6 +4386,9 @@ func WithDiff(value bool) Option { return withQuery("diff", value) }
 // WithEndkey sets the query parameter endkey.
 func WithEndkey(value string) Option { return withQuery("endkey", value) }
 
+// WithEnvironment sets the query parameter environment.
+func WithEnvironment(value string) Option { return withQuery("environment", value) }
+
 // WithFilter sets the query parameter filter.
 func WithFilter(value string) Option { return withQuery("filter", value) }
 
@@ -4323,6 +4421,9 @@ func WithKey(value string) Option { return withQuery("key", value) }
 
 // WithKeys sets the query parameter keys.
 func WithKeys(value int) Option { return withQuery("keys", value) }
+
+// WithKill sets the query parameter kill.
+func WithKill(value bool) Option { return withQuery("kill", value) }
 
 // WithKind sets the query parameter kind.
 func WithKind(value string) Option { return withQuery("kind", value) }
@@ -4359,6 +4460,9 @@ func WithOffset(value int) Option { return withQuery("offset", value) }
 
 // WithOlderThan sets the query parameter older_than.
 func WithOlderThan(value string) Option { return withQuery("older_than", value) }
+
+// WithOpen sets the query parameter open.
+func WithOpen(value bool) Option { return withQuery("open", value) }
 
 // WithOrEmpty sets the query parameter or_empty.
 func WithOrEmpty(value bool) Option { return withQuery("or_empty", value) }
@@ -4405,6 +4509,9 @@ func WithResources(value bool) Option { return withQuery("resources", value) }
 // WithSecretOnly sets the query parameter secret_only.
 func WithSecretOnly(value bool) Option { return withQuery("secret_only", value) }
 
+// WithSecurity sets the query parameter security.
+func WithSecurity(value bool) Option { return withQuery("security", value) }
+
 // WithShort sets the query parameter short.
 func WithShort(value bool) Option { return withQuery("short", value) }
 
@@ -4416,6 +4523,9 @@ func WithSince(value string) Option { return withQuery("since", value) }
 
 // WithSkipInterrupted sets the query parameter skip_interrupted.
 func WithSkipInterrupted(value bool) Option { return withQuery("skip_interrupted", value) }
+
+// WithSoak sets the query parameter soak.
+func WithSoak(value string) Option { return withQuery("soak", value) }
 
 // WithSort sets the query parameter sort.
 func WithSort(value string) Option { return withQuery("sort", value) }
@@ -4450,6 +4560,9 @@ func WithTriggerOrchestrationHandler(value bool) Option {
 
 // WithUntil sets the query parameter until.
 func WithUntil(value string) Option { return withQuery("until", value) }
+
+// WithUpdates sets the query parameter updates.
+func WithUpdates(value bool) Option { return withQuery("updates", value) }
 
 // WithValues sets the query parameter values.
 func WithValues(value bool) Option { return withQuery("values", value) }
