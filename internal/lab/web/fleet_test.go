@@ -307,7 +307,7 @@ func TestHostTabsReadFilesRunCommandsAndRetry(t *testing.T) {
 	p.See("web1:80")
 
 	p.Click("Facts")
-	p.Click("Run command")
+	p.Click("Run inventory command")
 	p.Click("facter")
 	submit(p)
 	p.Click(`css:a[href*="document=facter"]`)

@@ -76,7 +76,7 @@ func TestTerminalIsRecordedAndPlayed(t *testing.T) {
 	enter(p, "echo size $(stty size)")
 	p.See("size " + p.Eval(rows) + " ")
 	p.Resize(1440, 900)
-	enter(p, "seq 40000; . ./hostile") // more than the node sends without a confirmation
+	enter(p, "printf %0300000d 0; echo; . ./hostile") // more than the node sends without a confirmation
 	p.See("harmless")
 	checkUnharmed(p)
 	enter(p, "echo last-$((6*7)); exit 3")

@@ -39,6 +39,12 @@ function Player({ cast }) {
   useEffect(() => {
     const { terminal } = openTerminal(element.current, { disableStdin: true, cursorInactiveStyle: "block" });
     terminal.attachCustomKeyEventHandler(() => false);
+    // The size of the recorded terminal is given, so its letters shrink to fit the window.
+    const fit = () => {
+      const [width, height] = [element.current.parentElement.clientWidth - 16, Math.max(innerHeight - 266, 304)];
+      terminal.options.fontSize = Math.max(Math.floor(Math.min(width / terminal.cols / 0.61, height / terminal.rows / 1.4, 13)), 8);
+    };
+    terminal.onResize(fit);
     projector.current = new Projector(terminal, cast);
     return () => terminal.dispose();
   }, []);
