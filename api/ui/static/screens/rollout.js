@@ -207,8 +207,8 @@ export default function Rollout({ org, rollout: id }) {
   useProgressAnnouncement(rollout);
   const output = useOutput(org, rollout, hosts);
   const kills = output.command && rollout.counts.running > 0 && hosts.every((row) => may("operate", org, row.environment, row.host));
-  const offers = ([action]) => (action === "kill" ? kills : rollout.actions?.includes(action));
-  const offered = rollout ? Object.entries(describeActions(rollout)).filter(offers) : [];
+  const offers = (action) => (action === "kill" ? kills : rollout.actions?.includes(action));
+  const offered = rollout ? Object.entries(describeActions(rollout)).filter(([action]) => offers(action)) : [];
   const button = ([action, { verb, danger = false }]) => html`
     <button key=${action} class="btn ${danger ? "danger" : ""}" onClick=${() => confirmAction(org, rollout, action, hosts)}>${verb}</button>
   `;
