@@ -114,7 +114,6 @@ func TestPlatformBehindAnAgentIsAddedWithItsDefaultsAndTemplates(t *testing.T) {
 	p.Fill("Driver", "Agent")
 	p.Fill("Host of the hypervisor", "Nowhere/hv1")
 	p.Axe()
-	p.Click("css:dialog .primary")
 	p.See(`there is no host "Nowhere/hv1"`)
 	p.Fill("Host of the hypervisor", "")
 	submitDialog(p)
