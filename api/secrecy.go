@@ -1,8 +1,10 @@
 package api
 
 import (
+	"cmp"
 	"errors"
 	"slices"
+	"strings"
 
 	"github.com/muster-hq/muster/api/auth"
 	"github.com/muster-hq/muster/fsm/model"
@@ -43,6 +45,65 @@ func (c *call) checkSecrecy(tx *state.Tx, at scope) error {
 		}
 	}
 	return nil
+}
+
+// checkPowerWrites refuses a write that would send a secret which its caller may not see to a BMC of the caller's choice. Passwords
+// above the level of the address are left to orchestrate.PowerSettings.
+func (c *call) checkPowerWrites(tx *state.Tx, at scope) error {
+	if at.org == nil || c.endpoint.copies || at.grants.mayEverywhere(auth.ReadSecret) {
+		return nil
+	}
+	r := tx.Untracked()
+	for _, e := range state.Changed[model.SettingRow](tx) {
+		row := cmp.Or(e.New, e.Old)
+		same := e.Old != nil && e.New != nil && e.Old.Link == e.New.Link && e.Old.Property == e.New.Property && string(e.Old.Value) == string(e.New.Value)
+		if !strings.HasPrefix(row.Name, model.PowerPrefix) || same || orchestrate.IsMovedLink(e) && !c.endpoint.setsLinks {
+			continue
+		}
+		if e.New != nil && e.New.Kind() == model.SettingLink { // its target could be linked to any secret later
+			return model.Errorf(model.Forbidden, "%s: only users who may see all secrets of the organization may link this: give a value", row.Name)
+		}
+		if row.Name != model.PowerAddress {
+			continue
+		}
+		for _, o := range powerOwners(r, row.Owner) {
+			if _, set := state.Get[model.SettingRow](r, model.SettingKey(o.ID, model.PowerPassword)); !set {
+				continue
+			}
+			if password, ok := plan.ResolveKey(r, o, model.PowerPassword); ok && !at.sees(r, false)(password.Owner, true) {
+				return model.Errorf(model.Forbidden, "%s: that address gets %s, which you may not see: ask a member of the organization's group users",
+					model.PowerAddress, model.PowerPassword)
+			}
+		}
+	}
+	return nil
+}
+
+// powerOwners returns the owners at or below the level of o whose password may go to an address that o sets.
+func powerOwners(r state.Reader, o model.Owner) (all []model.Owner) {
+	switch o.Level {
+	case model.LevelPlatformContext:
+		if hostID, ok := lookup.AttachedHost(r, o); ok {
+			return powerOwners(r, model.Owner{Level: model.LevelHost, OrgID: o.OrgID, ID: hostID})
+		}
+	case model.LevelHost:
+		if attachment, _, err := lookup.PlatformOf(r, o.OrgID, o.ID); err == nil {
+			all = append(all, lookup.OwnerOf(attachment))
+		}
+	case model.LevelEnvironment:
+		for _, h := range lookup.Hosts(r, o.OrgID, o.ID) {
+			all = append(all, powerOwners(r, lookup.OwnerOf(h))...)
+		}
+	case model.LevelOrganization, model.LevelPlatform:
+		for _, env := range lookup.All[model.EnvironmentRow](r, o.OrgID) {
+			all = append(all, powerOwners(r, lookup.OwnerOf(env))...)
+		}
+		for _, p := range lookup.All[model.PlatformRow](r, o.OrgID) {
+			all = append(all, lookup.OwnerOf(p))
+		}
+		o = lookup.OwnerOfOrganizationID(o.OrgID)
+	}
+	return append(all, o)
 }
 
 // checkHostLists refuses a write that breaks a list of hosts, or adds one that may show its caller hidden hosts.

@@ -197,6 +197,42 @@ func TestSecretsAreSentOnlyToTheirServer(t *testing.T) {
 	}
 }
 
+func TestPasswordOfABMCGoesToNoAddressOfAUserWhoMayNotSeeIt(t *testing.T) {
+	t.Parallel()
+	s := newSite(t).seed()
+	s.user("otto", "auditors", "acme")
+	s.user("dora", "users", "acme/Dev")
+	s.user("uwe", "users", "acme")
+	const own, evil = web1 + "/settings/", `{"key": "power.address", "value": "evil.example.org"}`
+	s.play([]exchange{
+		{"POST", inAcme + "/settings/", `{"key": "shared", "value": "s3cret", "schema": {"secret": true}}`, 201, ""},
+		{"POST", own, `{"key": "power.address", "value": "bmc.example.org"}`, 201, ""},
+		{"POST", own, `{"key": "power.password", "link": "organizations/acme/settings/shared"}`, 201, ""},
+	})
+	for _, c := range []struct {
+		who, method, path, body string
+		refused                 bool
+	}{
+		{"dora", "PUT", own + "power.address", evil, true},
+		{"otto", "PUT", own + "power.address", evil, true},
+		{"dora", "DELETE", own + "power.address", "", true}, // that of the environment would apply
+		{"dora", "POST", inAcme + "/environments/Dev/settings/", evil, true},
+		{"otto", "POST", inAcme + "/settings/", evil, true},
+		{"otto", "POST", own, `{"key": "power.user", "link": "organizations/acme/settings/shared"}`, true},
+		{"dora", "POST", own, `{"key": "power.type", "value": "redfish"}`, false},
+		{"uwe", "PUT", own + "power.address", `{"value": "new.example.org"}`, false},
+		{"dora", "DELETE", own + "power.password", "", false},
+		{"dora", "POST", own, `{"key": "power.password", "value": "mine"}`, false},
+		{"otto", "PUT", own + "power.address", evil, true},
+		{"dora", "PUT", own + "power.address", evil, false},
+	} {
+		a := s.act(c.who, c.method, c.path, c.body)
+		if c.refused && (a.status != 403 || !strings.Contains(a.body, "power.")) || !c.refused && a.status >= 300 {
+			t.Errorf("%+v: %d %s", c, a.status, a.body)
+		}
+	}
+}
+
 func TestWriteThatMakesSecretsPlainWarns(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()

@@ -176,6 +176,9 @@ func (c *call) checkedWrite(tx *state.Tx, write writeFunc) (at scope, value any,
 	if err := c.checkSecrecy(tx, at); err != nil {
 		return at, nil, err
 	}
+	if err := c.checkPowerWrites(tx, at); err != nil {
+		return at, nil, err
+	}
 	if err := c.checkRoles(tx, at); err != nil {
 		return at, nil, err
 	}
