@@ -239,6 +239,34 @@ func TestRedfishLinksAndRedirectsDoNotLeaveTheBMC(t *testing.T) {
 	}
 }
 
+func TestFakeRedfishThatRefusesItsOwnETagGetsTheBootDevice(t *testing.T) {
+	t.Parallel()
+	for _, accepted := range []string{`W/"7"`, `"7"`, "7", "*"} {
+		written := 0
+		s := &redfishSession{redfish: redfish{host: "bmc1", path: systemsPath + "/1"}, system: system{ETag: `W/"7"`}}
+		s.http = roundTripper(func(r *http.Request) (*http.Response, error) {
+			if r.Header.Get("If-Match") != accepted {
+				return &http.Response{StatusCode: http.StatusPreconditionFailed, Body: http.NoBody}, nil
+			}
+			written++
+			return &http.Response{StatusCode: http.StatusNoContent, Body: http.NoBody}, nil
+		})
+		if err := s.setBoot(t.Context(), Network, ""); err != nil || written != 1 {
+			t.Errorf("%s: %d writes, %v", accepted, written, err)
+		}
+	}
+}
+
+func TestFakeRedfishWithOnlyRSAKeyExchangeIsReached(t *testing.T) {
+	t.Parallel()
+	f := bmctest.NewFakeRedfish(t)
+	old := httptest.NewUnstartedServer(f.Config.Handler) // it has the same certificate
+	old.TLS = &tls.Config{MaxVersion: tls.VersionTLS12, CipherSuites: []uint16{tls.TLS_RSA_WITH_AES_256_GCM_SHA384}}
+	old.StartTLS()
+	defer old.Close()
+	must(t, query(t, open(t, f.Settings(), KeyAddress, old.URL)))
+}
+
 type roundTripper func(*http.Request) (*http.Response, error)
 
 func (f roundTripper) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }

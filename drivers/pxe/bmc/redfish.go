@@ -91,7 +91,11 @@ func trust(host, setting string) (*tls.Config, error) {
 		}
 		return untrustedError{drivers.Invalid(KeyCertificate, "the BMC's certificate is not trusted (%.200s); if it is the right one, set sha256:%x", reason, sum)}
 	}
-	return &tls.Config{InsecureSkipVerify: true, VerifyConnection: verify, MinVersion: tls.VersionTLS12}, nil // verify replaces the default check
+	suites := []uint16{tls.TLS_RSA_WITH_AES_128_GCM_SHA256, tls.TLS_RSA_WITH_AES_256_GCM_SHA384} // some controllers have no others; Go offers them last
+	for _, suite := range tls.CipherSuites() {
+		suites = append(suites, suite.ID)
+	}
+	return &tls.Config{InsecureSkipVerify: true, VerifyConnection: verify, MinVersion: tls.VersionTLS12, CipherSuites: suites}, nil // verify replaces the default check
 }
 
 // containsCertificate reports whether a text in PEM contains a certificate.
@@ -132,6 +136,7 @@ type redfishSession struct {
 	redfish
 	http   http.RoundTripper // follows no redirect and uses no proxy
 	system system
+	status int // of the last response
 }
 
 func (p *redfish) with(ctx context.Context, do func(session) error) error {
@@ -188,6 +193,7 @@ func (s *redfishSession) send(ctx context.Context, method, path string, body, re
 	if method == http.MethodPatch && s.system.ETag != "" {
 		req.Header.Set("If-Match", s.system.ETag)
 	}
+	s.status = 0
 	resp, err := s.http.RoundTrip(req)
 	if untrusted, ok := errors.AsType[untrustedError](err); ok {
 		return nil, untrusted.error
@@ -195,6 +201,7 @@ func (s *redfishSession) send(ctx context.Context, method, path string, body, re
 		return nil, unreachable(err)
 	}
 	defer resp.Body.Close()
+	s.status = resp.StatusCode
 	data, err := io.ReadAll(io.LimitReader(resp.Body, maxResponse+1))
 	switch {
 	case err != nil:
@@ -268,10 +275,22 @@ func (s *redfishSession) setBoot(ctx context.Context, d Device, firmware string)
 	if mode := map[string]string{"bios": "Legacy", "uefi": "UEFI"}[firmware]; mode != "" && s.system.Boot.Mode != "" && mode != s.system.Boot.Mode {
 		boot["BootSourceOverrideMode"] = mode // many controllers have it read-only
 	}
-	_, err := s.send(ctx, http.MethodPatch, s.path, map[string]any{"Boot": boot}, nil)
+	err := s.patchBoot(ctx, boot)
 	if d == Disk && drivers.IsFinal(err) { // some controllers have no lasting override
 		boot["BootSourceOverrideEnabled"] = "Once"
-		_, err = s.send(ctx, http.MethodPatch, s.path, map[string]any{"Boot": boot}, nil)
+		err = s.patchBoot(ctx, boot)
+	}
+	return err
+}
+
+// patchBoot writes the boot override. Some controllers refuse their own ETag in the form in which they send it. The values do not
+// depend on what was read, so any version of the system will do.
+func (s *redfishSession) patchBoot(ctx context.Context, boot map[string]string) (err error) {
+	strong := strings.TrimPrefix(s.system.ETag, "W/")
+	for _, s.system.ETag = range slices.Compact([]string{s.system.ETag, strong, strings.Trim(strong, `"`), "*"}) {
+		if _, err = s.send(ctx, http.MethodPatch, s.path, map[string]any{"Boot": boot}, nil); s.status != http.StatusPreconditionFailed {
+			break
+		}
 	}
 	return err
 }
