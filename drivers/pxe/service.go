@@ -147,6 +147,7 @@ func (s *Service) Serve(ctx context.Context) error {
 
 // sendFile sends a build of iPXE by TFTP.
 func (s *Service) sendFile(name string, to io.ReaderFrom) error {
+	name = strings.TrimSuffix(name, "\xff") // some firmware reads on into the end mark of the DHCP options
 	if name = strings.TrimPrefix(name, "/"); name != BIOSFile && name != UEFIFile {
 		return errors.New("file not found")
 	}

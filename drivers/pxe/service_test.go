@@ -114,7 +114,10 @@ func TestTFTPSendsOnlyIPXE(t *testing.T) {
 		}
 	}
 	s := newService(ServiceConfig{Dir: dir, Log: slog.New(slog.DiscardHandler)})
-	for name, want := range map[string]string{BIOSFile: BIOSFile, "/" + BIOSFile: BIOSFile, UEFIFile: "", "other": "", "../" + filepath.Base(dir) + "/other": ""} {
+	for name, want := range map[string]string{
+		BIOSFile: BIOSFile, "/" + BIOSFile: BIOSFile, BIOSFile + "\xff": BIOSFile,
+		UEFIFile: "", "other": "", "../" + filepath.Base(dir) + "/other": "",
+	} {
 		var sent bytes.Buffer
 		if err := s.sendFile(name, &sent); sent.String() != want || (err == nil) != (want != "") {
 			t.Errorf("%s: %q, %v", name, &sent, err)
