@@ -102,6 +102,13 @@ func TestFailuresOfAProgramAreShownWithoutSecrets(t *testing.T) {
 	}
 }
 
+func TestProgramMayLeaveAChildThatKeepsItsOutputOpen(t *testing.T) {
+	d, _ := load(t, `(while echo >&2; do sleep 1; done) & echo '{"state": "running"}'`)
+	if m, err := d.Status(t.Context(), callWith("{}")); err != nil || m.State != drivers.Running {
+		t.Errorf("%+v, %v", m, err)
+	}
+}
+
 func TestDestroyFailsWhileTheMachineExists(t *testing.T) {
 	d, _ := load(t, `echo '{"state": "stopped"}'`)
 	if err := d.Destroy(t.Context(), callWith("{}")); err == nil || drivers.IsFinal(err) {

@@ -27,7 +27,7 @@ func run(ctx context.Context, path, verb string, request []byte) ([]byte, error)
 	cmd := exec.CommandContext(ctx, path, verb)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(request), stdout, stderr
 	cmd.Dir, cmd.Env = "/", []string{"PATH=" + os.Getenv("PATH"), "HOME=" + os.Getenv("HOME"), "LANG=C.UTF-8"}
-	cmd.WaitDelay = 10 * time.Second // for children that keep its output open
+	cmd.WaitDelay = 3 * time.Second // for children that keep its output open
 	isolate(cmd)
 	runtime.LockOSThread() // the program is killed when the thread that started it ends
 	defer runtime.UnlockOSThread()
@@ -35,6 +35,8 @@ func run(ctx context.Context, path, verb string, request []byte) ([]byte, error)
 	switch text := strings.TrimSpace(string(stderr.data)); {
 	case ctx.Err() != nil:
 		return nil, context.Cause(ctx)
+	case errors.Is(err, exec.ErrWaitDelay): // it has succeeded, and left a helper such as a shared connection of ssh
+		return stdout.data, nil
 	case err != nil && text != "":
 		return nil, fmt.Errorf("%w: %s", err, text)
 	}
