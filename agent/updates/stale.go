@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-hq/muster/agent/resource/apt"
 	"github.com/muster-hq/muster/agent/resource/pkgmgr"
 	"github.com/muster-hq/muster/internal/collection/version"
 )
@@ -95,15 +96,27 @@ func (m *Machine) RebootReasons() []string {
 	return rebootReasons(os.DirFS("/"), staleServices(os.DirFS("/")))
 }
 
-// RestartStale restarts the stale services and returns them. It leaves out D-Bus and logind, whose restart ends sessions, and the agent.
+// RestartStale restarts the stale services and returns them. It leaves out D-Bus and logind, whose restart ends sessions, the agent, and
+// one-shot units.
 func (m *Machine) RestartStale(ctx context.Context) (restarted []string, err error) {
 	defer m.rescan()
 	root := os.DirFS("/")
-	for _, unit := range staleServices(root) {
-		if isBus(unit) || unit == "systemd-logind.service" || unit == unitOf(root, "proc/self") {
+	return restartServices(ctx, m.sys, slices.DeleteFunc(staleServices(root), func(unit string) bool {
+		return isBus(unit) || unit == "systemd-logind.service" || unit == unitOf(root, "proc/self")
+	}))
+}
+
+// restartServices leaves out one-shot units, such as a backup or cloud-init: a restart would kill their work and run it a second time.
+func restartServices(ctx context.Context, r apt.Runner, units []string) (restarted []string, err error) {
+	for _, unit := range units {
+		shown, failed := pkgmgr.Query(ctx, r, "systemctl", "show", "--property=Type", "--", unit)
+		if failed == nil && strings.TrimSpace(shown.Stdout) == "Type=oneshot" {
 			continue
 		}
-		if _, failed := pkgmgr.Query(ctx, m.sys, "systemctl", "try-restart", "--", unit); failed != nil {
+		if failed == nil {
+			_, failed = pkgmgr.Query(ctx, r, "systemctl", "try-restart", "--", unit)
+		}
+		if failed != nil {
 			err = errors.Join(err, fmt.Errorf("restart %s: %w", unit, failed))
 		} else {
 			restarted = append(restarted, unit)
