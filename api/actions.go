@@ -159,6 +159,7 @@ func (c *call) startAction(tx *state.Tx, at scope, req model.ActionRequest, host
 	if err != nil {
 		return nil, err
 	}
+	waves.Author = c.caller.jobActor()
 	state.Admit(tx, at.org.ID)
 	if req.Action == "install" && isOnlyInLibrary(view, at, req.Application) { // actions are tried on the state before this write
 		return nil, model.Errorf(model.Invalid, "only the library has the application %q: add it first, with muster application library add %[1]s", req.Application)

@@ -25,12 +25,13 @@ func commandEndpoints() map[string]endpoint {
 }
 
 // mayExecute reports whether the caller may run programs on a host and see their output. Both can show every secret that the machine has,
-// also one of the organization or of another host.
+// also one of the organization or of another host. Of a deleted host it is no longer known which it had.
 func (at scope) mayExecute(r state.Reader, envID, hostID string) bool {
 	if !at.grants.role(envID, hostID).May(auth.ReadSecret) {
 		return false
 	}
-	return at.grants.mayEverywhere(auth.ReadSecret) || at.sees(r, false).Secrets(plan.HostSecrets(r, hostID))
+	_, exists := state.Get[model.HostRow](r, hostID)
+	return at.grants.mayEverywhere(auth.ReadSecret) || exists && at.sees(r, false).Secrets(plan.HostSecrets(r, hostID))
 }
 
 func runOnHost(c *call, tx *state.Tx, at scope, cmd model.HostCommand) (any, error) {
@@ -41,9 +42,6 @@ func runOnHost(c *call, tx *state.Tx, at scope, cmd model.HostCommand) (any, err
 	}
 	return c.startAction(tx, at, model.ActionRequest{HostAction: action}, hosts)
 }
-
-// maxAuditedCommand is how much of a command line the audit log records, in bytes.
-const maxAuditedCommand = 2 << 10
 
 // auditedCommand returns what the audit record of a rollout says about its command, if it has one. The secrets of the hosts are masked.
 func auditedCommand(r state.Reader, ro *model.RolloutRow, hosts []*model.HostRow) string {
@@ -60,8 +58,7 @@ func auditedCommand(r state.Reader, ro *model.RolloutRow, hosts []*model.HostRow
 	if cmd.As != "" {
 		text += " as " + cmd.As
 	}
-	line := cmd.Line()
-	return text + ": " + model.PlainText(line[:min(len(line), maxAuditedCommand)])
+	return text + ": " + model.PlainText(cmd.Line())
 }
 
 func showRolloutOutput(c *call, r state.Reader, at scope) (any, error) {

@@ -6,8 +6,10 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/api"
+	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/rollout"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -84,5 +86,63 @@ func TestCommandsAndFakeLiveOutputNeedTheRightToSeeSecrets(t *testing.T) {
 	w.setTemplate("${orgpw}", "")
 	if a := w.act("hugo", "PUT", waveEnv+"/hosts/h00/_run", `{"argv": ["id"]}`); a.status != 403 {
 		t.Errorf("a user of the host can read a secret of the organization: %d %s", a.status, a.body)
+	}
+}
+
+func TestCommandBeginsOnlyWhileItsAuthorHasTheRight(t *testing.T) {
+	t.Parallel()
+	w := newWaveSite(t, 1)
+	w.user("uma", model.GroupUsers, "acme")
+	w.user("tom", model.GroupUsers, "acme")
+	const command = `{"argv": ["id"]}`
+	kept := w.act("uma", "PUT", waveEnv+"/hosts/h00/_run", command).header.Get(spec.HeaderRollout)
+	lost := w.act("tom", "PUT", waveEnv+"/hosts/h00/_run", command).header.Get(spec.HeaderRollout)
+	w.write("DELETE", "/users/tom", "")
+	for range 10 {
+		_, err := rollout.Runner{Store: w.db, World: rollout.World{May: api.ActorMay}}.Step(t.Context(), state.NewWatchSet())
+		w.Must(err)
+	}
+	if open := state.List[model.ExecutionRow](w.db.Local(), model.OpenExecutions); len(open) != 1 || open[0].Rollout != model.RolloutKey(w.Org, kept) {
+		t.Errorf("agents are offered %s", model.ToJSON(open))
+	}
+	w.play([]exchange{{"GET", inAcme + "/rollouts/" + lost, "", 200, "not run: tom may no longer run commands"}})
+}
+
+func TestDeletingAHostDoesNotRevealItsOutput(t *testing.T) {
+	t.Parallel()
+	w := newWaveSite(t, 1)
+	w.user("eve", model.GroupAdmin, "acme/Dev")
+	w.user("uma", model.GroupUsers, "acme")
+	w.write("POST", inAcme+"/settings/", `{"key": "orgpw", "value": "of the organization", "schema": {"secret": true}}`)
+	w.setTemplate("${orgpw}", "")
+	w.Settle()
+	ro := w.write("PUT", waveEnv+"/hosts/h00/_run", `{"argv": ["id"]}`)
+	w.failCommands()
+	expect := func(who string, status int) {
+		t.Helper()
+		if a := w.act(who, "GET", ro+"/output", ""); a.status != status {
+			t.Errorf("%s: %d %s", who, a.status, a.body)
+		}
+	}
+	expect("eve", 403)
+	w.write("DELETE", waveEnv+"/hosts/h00/instance/", "")
+	w.write("DELETE", waveEnv+"/hosts/h00", "")
+	expect("eve", 403)
+	expect("uma", 200)
+}
+
+func TestAuditLogHasChecksAndTheCommandsOfJobs(t *testing.T) {
+	t.Parallel()
+	w := newWaveSite(t, 1)
+	for _, c := range []struct{ method, path, body, want string }{
+		{"PUT", waveEnv + "/hosts/h00/_run?check=one", `{"argv": ["id"]}`, "; check: one"},
+		{"POST", waveEnv + "/settings/?check=two", `{"key": "port", "value": "81"}`, "; check: two"},
+		{"POST", acmeJobs, `{"name": "j", "action": "command", "q": "name:h0*", "arguments": {"argv": ["three"]}}`, "three"},
+		{"PUT", acmeJobs + "j/_run?check=four", "", "; check: four"},
+	} {
+		w.write(c.method, c.path, c.body)
+		if got := string(model.ToJSON(w.lastOf("acme"))); !strings.Contains(got, c.want) {
+			t.Errorf("%s %s is recorded as %s", c.method, c.path, got)
+		}
 	}
 }

@@ -46,8 +46,8 @@ type RolloutRow struct {
 	Edit     *Edit     `json:"edit,omitempty"`     // nil if the write is no edit that can be reverted
 	Site     string    `json:"site,omitempty"`     // whose writes it carries; each host then has one change
 
-	// CheckedBy is the author of Waves.Check, which runs with their rights.
-	CheckedBy JobActor `json:"checkedBy,omitzero"`
+	// Author is who wrote its command or Waves.Check. Both run with the rights that the author has in each host's turn.
+	Author JobActor `json:"author,omitzero"`
 
 	// Environments has the waves of environments that have their own, by id. Their hosts do not count for Waves.
 	Environments map[string]Waves `json:"environments,omitempty"`

@@ -21,7 +21,7 @@ type Waves struct {
 	Check       string `json:"check,omitempty"`       // shell command that must succeed on each host after its work
 	Soak        string `json:"soak,omitempty"`        // how long each host is watched after that, like "10m"; then it is checked again
 
-	// Author is who asks for Check in a request. The rollout keeps it as CheckedBy.
+	// Author is who asks for Check or a command in a request. It moves to RolloutRow.Author.
 	Author JobActor `json:"-"`
 }
 

@@ -59,6 +59,11 @@ func Audit(tx *state.Tx, orgID string, rec model.AuditRecord) error {
 	if err := recordCause(tx, model.Cause{Request: rec.Request, Message: rec.Message, EnvID: rec.EnvID, HostID: rec.HostID}); err != nil {
 		return err
 	}
+	for _, ro := range state.Created[model.RolloutRow](tx) {
+		if ro.Waves.Check != "" { // it runs as root, like a command
+			rec.Message += "; check: " + ro.Waves.Check
+		}
+	}
 	return appendAudit(tx, orgID, rec)
 }
 

@@ -44,9 +44,9 @@ func SetWaves(r state.Reader, ro *model.RolloutRow, w model.Waves, several bool)
 		w.Canary = cmp.Or(w.Canary, defaults.Canary)
 	}
 	if w.Check != "" {
-		ro.CheckedBy = w.Author
+		ro.Author = w.Author
 	} else if !ro.Reverts && defaults.Check != "" { // the check of an edit need not hold before it
-		w.Check, ro.CheckedBy = defaults.Check, old.CheckedBy
+		w.Check, ro.Author = defaults.Check, old.Author
 	}
 	if w.Author = (model.JobActor{}); !ro.Reverts {
 		w.Soak = cmp.Or(w.Soak, defaults.Soak)

@@ -309,7 +309,7 @@ func slowDown(r state.Reader, ro, other *model.RolloutRow, hosts int, carried ..
 			limits.Check, limits.Soak = "", ""
 		}
 		if ro.Waves.Check == "" && limits.Check != "" {
-			ro.CheckedBy = other.CheckedBy
+			ro.Author = other.Author
 		}
 		own := map[string]model.Waves{}
 		for _, id := range slices.AppendSeq(slices.Collect(maps.Keys(ro.Environments)), maps.Keys(other.Environments)) {

@@ -22,7 +22,7 @@ import (
 type World struct {
 	Driver      func(class string) (orchestrate.DriverInfo, bool)
 	AgentBinary orchestrate.FindAgentBinary // nil: agents cannot be upgraded
-	// May reports whether an actor has a right at a host. If it is nil, no check runs.
+	// May reports whether an actor has a right at a host. If it is nil, no command and no check runs.
 	May func(r state.Reader, actor model.JobActor, h *model.HostRow, right model.Right) bool
 }
 

@@ -62,7 +62,7 @@ func (w World) check(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostR
 	case ro.Waves.Check == "" || brokenService(tx, row) != "":
 		return endCheck(tx, ro, row, "")
 	}
-	if err := w.MayCheck(tx, ro.CheckedBy, h); err != nil {
+	if err := w.MayCheck(tx, ro.Author, h); err != nil {
 		return failCheck(tx, row, "the check cannot run: "+err.Error())
 	}
 	row.Check = model.CheckRunning
@@ -76,7 +76,7 @@ func (w World) check(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostR
 // MayCheck returns Forbidden unless the author of a check may run commands on a host, and its machine allows them. The rights are those of
 // this moment, since a check also reaches hosts that were unknown when it was written: through links, deferred plans and corrections.
 func (w World) MayCheck(r state.Reader, author model.JobActor, h *model.HostRow) error {
-	if w.May == nil || !w.May(r, author, h, model.RightExecute) {
+	if !w.mayExecute(r, author, h) {
 		return model.Errorf(model.Forbidden, "%s may not run commands on the host", author.Name)
 	}
 	if err := inventory.Allowed(r, h.ID).Check(allow.Commands); err != nil {

@@ -73,6 +73,9 @@ func (w World) execute(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHos
 	if isSkip(err) {
 		return agents.EndRolloutHost(tx, row, model.RolloutSkipped, err.Error())
 	}
+	if h, ok := state.Get[model.HostRow](tx, row.HostID); ok && err == nil && !w.mayExecute(tx.Untracked(), ro.Author, h) {
+		err = model.Errorf(model.Forbidden, "not run: %s may no longer run commands on the host", ro.Author.Name)
+	}
 	row.State, row.Wave, row.Reason, row.Started, row.Ended = model.RolloutRunning, ro.Wave, "", tx.Now(), time.Time{}
 	if err == nil {
 		err = agents.StartExecution(tx, row, actionOf(ro).execution(ro.Action))
@@ -81,6 +84,10 @@ func (w World) execute(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHos
 		return agents.EndRolloutHost(tx, row, model.RolloutFailed, err.Error())
 	}
 	return state.Put(tx, row)
+}
+
+func (w World) mayExecute(r state.Reader, author model.JobActor, h *model.HostRow) bool {
+	return w.May != nil && w.May(r, author, h, model.RightExecute)
 }
 
 // deleteExecution deletes the result of the action's earlier attempt on a host.

@@ -78,6 +78,9 @@ func (w World) start(tx *state.Tx, ro *model.RolloutRow, hosts []*model.HostRow,
 		several = err == nil && orchestrate.ChangedHosts(trial) > 1
 	}
 	orchestrate.SetWaves(tx.Untracked(), ro, waves, several && (!k.noAgent || k.driver))
+	if k.executes() {
+		ro.Author = waves.Author
+	}
 	ro.Active, ro.Unlisted = true, len(ids)
 	if ro.Selected, err = state.PutContent(tx, ro.OrgID, model.ToJSON(ids)); err != nil {
 		return found, err
