@@ -306,7 +306,9 @@ func (w *twoOrganizations) exists(t *testing.T) {
 		} else if r.HasQuery("account") {
 			path += "?account=root"
 		}
-		if a := w.ask(admin, r.Method, path, ""); a.Code != http.StatusOK && a.Code != http.StatusUpgradeRequired {
+		if a := w.ask(admin, r.Method, path, ""); r.Name == "platforms.dhcp.show" && a.Code == http.StatusConflict {
+			continue // it has found the platform, but this server has no drivers
+		} else if a.Code != http.StatusOK && a.Code != http.StatusUpgradeRequired {
 			t.Errorf("%s %s (%s): %d %s: make it in newTwoOrganizations", r.Method, spec.Path(r.Pattern, values), r.Name, a.Code, a.Body)
 		}
 	}

@@ -79,14 +79,14 @@ func TestJobRunsEveryAction(t *testing.T) {
 	w.write("POST", inAcme+"/environments/", `{"name": "Prod"}`)
 	values := map[string]string{
 		"application": `"web"`, "key": `"port"`, "value": `"81"`, "environment": `"Prod"`, "labels": `{"a": "b"}`, "handler": `"reload"`,
-		"name": `"nginx"`, "resource": `"applications/web/files/site.conf"`, "reason": `"a test"`, "for": `"1h"`,
+		"name": `"nginx"`, "resource": `"applications/web/files/site.conf"`, "reason": `"a test"`, "for": `"1h"`, "argv": `["true"]`,
 	}
 	for _, action := range rollout.Definitions() {
 		var arguments []string
 		for _, a := range action.Arguments {
 			if a.Values != nil {
 				arguments = append(arguments, fmt.Sprintf("%q: %q", a.Name, a.Values[0]))
-			} else if a.Required || a.Name == "for" {
+			} else if a.Required || a.Name == "for" || a.Name == "argv" {
 				arguments = append(arguments, fmt.Sprintf("%q: %s", a.Name, values[a.Name]))
 			}
 		}

@@ -70,7 +70,7 @@ func TestListPages(t *testing.T) {
 		t.Errorf("another node goes on with %+v", p)
 	}
 	s.url = here
-	if p := s.part("/flavors/?limit=1000"); p.Count != 6 || p.Cursor != "" {
+	if p := s.part("/flavors/?limit=1000"); p.Count != 7 || p.Cursor != "" {
 		t.Errorf("a list shorter than the limit: %+v", p)
 	}
 }

@@ -165,7 +165,7 @@ func inFile() map[string]string {
 		"organization": "", "environment": "", "host": "", "application": "", "context": "", "setting": "", "platform": "", "distribution": "",
 		"platformcontext": "", "distributioncontext": "", "hostgroup": "", "orchestration": "", "webhook": "", "notification": "", "rpmmodule": "", "git": "",
 		"job": "", "group": "", "quota": "", "invitation": "",
-		"machine": machine, "drift": machine, "agent": machine, "presence": machine, "agentsync": machine, "alertmark": machine, "unlisted": machine, "machinework": machine, "machinetimeline": machine,
+		"machine": machine, "drift": machine, "agent": machine, "presence": machine, "agentsync": machine, "alertmark": machine, "unlisted": machine, "machinework": machine, "hypervisor": machine, "machinetimeline": machine,
 		"hostsession": work, "applied": work, "notapplied": work, "waiver": work, "question": work,
 		"rollout": work, "rollouthost": work, "execution": work, "sitefolder": own,
 		"change": work, "changecounter": work, "order": work, "request": work, "requestmark": work, "deferredplan": work, "deferredcounter": work, "deferredprogress": work,

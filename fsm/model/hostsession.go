@@ -20,7 +20,7 @@ type HostSession struct {
 	User        string     `json:"user"`        // who opened it: a user, or "key NAME"
 	Address     string     `json:"address"`     // of the client
 	Client      ClientKind `json:"client"`
-	Began       time.Time  `json:"began"`
+	Began       time.Time  `json:"began"`            // when it was opened
 	Ended       time.Time  `json:"ended,omitzero"`   // absent while it is open
 	Reason      string     `json:"reason,omitempty"` // why it ended
 	Size        int64      `json:"size"`             // of the stored recording in bytes, once it has ended

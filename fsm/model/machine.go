@@ -192,14 +192,14 @@ type PlatformObject struct {
 
 // UnknownBoot is the last network boot of a machine that belongs to no host. All but the address and the time are its own claims.
 type UnknownBoot struct {
-	MAC      string    `json:"mac"`               // of the card that booted
-	Serial   string    `json:"serial,omitempty"`  // serial number
-	Vendor   string    `json:"vendor,omitempty"`  // manufacturer
-	Product  string    `json:"product,omitempty"` // name of the model
-	UUID     string    `json:"uuid,omitempty"`    // of its firmware
-	Firmware string    `json:"firmware" enum:"bios,uefi"`
-	Address  string    `json:"address"` // the IP address from which it asked
-	Seen     time.Time `json:"seen"`    // when it asked
+	MAC      string    `json:"mac"`                       // of the card that booted
+	Serial   string    `json:"serial,omitempty"`          // serial number
+	Vendor   string    `json:"vendor,omitempty"`          // manufacturer
+	Product  string    `json:"product,omitempty"`         // name of the model
+	UUID     string    `json:"uuid,omitempty"`            // of its firmware
+	Firmware string    `json:"firmware" enum:"bios,uefi"` // with which it booted
+	Address  string    `json:"address"`                   // the IP address from which it asked
+	Seen     time.Time `json:"seen"`                      // when it asked
 }
 
 // DHCPConfig is what a site's own DHCP server needs for machines that boot from the network.

@@ -15,10 +15,10 @@ type helpGroup struct{ title, names string }
 func helpGroups() map[string][]helpGroup {
 	return map[string][]helpGroup{
 		"muster": {
-			{"Daily work", "host application setting apply rollout run ssh drift machine inventory"},
+			{"Daily work", "host application setting apply rollout run ssh drift"},
 			{"Begin", "dev login logout web context account completion"},
 			{"Describe", "organization environment file parameter template platform distribution"},
-			{"Operate", "change log enrol-token job"},
+			{"Operate", "machine inventory change log enrol-token job"},
 			{"Folders", "init validate diff export import"},
 			{"People", "user group key notification"},
 			{"Nodes", "server cluster"},
