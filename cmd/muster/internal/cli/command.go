@@ -239,7 +239,8 @@ func (c command) execute(s *session) (err error) {
 		err = c.call(s)
 	}
 	s.noteWaves()
-	all := (selects || c.waits == waitsForAll || c.waits == waitsForRollout) && s.on("wait")
+	checked := c.waits == waitsForHost && len(s.waves()) > 0 // a check or a soak follows the host's change, and only the rollout has its result
+	all := (selects || checked || c.waits == waitsForAll || c.waits == waitsForRollout) && s.on("wait")
 	if all && (err == nil || errors.Is(err, errDifferences)) {
 		failed := s.waitForRollout()
 		if failed == nil {

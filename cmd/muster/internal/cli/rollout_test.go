@@ -42,6 +42,8 @@ func TestWaitForRollout(t *testing.T) {
 		{"application update web -f " + doc + " --wait", "c1.c2", []string{pending, signal}, exitFailed, "interrupted while waiting; the work continues"},
 		{"host group update g -f " + doc + " --wait", "i1", []string{well}, exitDone, ""},
 		{"environment update e -f " + doc + " --wait", "i1", []string{badly}, exitTasksFailed, ""},
+		{"host reboot web1 -E e --check false --wait", "c1", []string{pending, badly}, exitTasksFailed, "a change failed"},
+		{"host reboot web1 -E e --soak 1m --wait", "c1", []string{pending, well}, exitDone, ""},
 		{"application update web -f " + doc + " --wait", "", nil, exitDone, ""}, // one that causes nothing
 	} {
 		ctx, cancel := context.WithCancel(t.Context())
