@@ -32,7 +32,7 @@ muster rollout output shows the output again, for 7 days. You need the group use
 
 func hostCommand() command {
 	return command{
-		use: "run [HOST...] -- PROGRAM [ARGUMENT...]", short: "Run a command or a script once on hosts", long: hostCommandHelp, in: []string{"org", "env"},
+		use: "run [HOST...] [flags] -- PROGRAM [ARGUMENT...]", short: "Run a command or a script once on hosts", long: hostCommandHelp, in: []string{"org", "env"},
 		example: "  muster run -q env:prod -- df -h /\n  muster run web1 web2 --stream -- sh -c 'journalctl -u nginx | tail'\n" +
 			"  muster run -q app:web --script rotate.sh --as www-data --batch 10% -- --keep 5",
 		run: runHostCommand,

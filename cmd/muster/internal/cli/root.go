@@ -14,12 +14,24 @@ import (
 
 // Execute runs the command line, prints its error, and returns the exit status.
 func Execute(ctx context.Context, root *cobra.Command) int {
-	err := root.ExecuteContext(ctx)
+	cmd, err := root.ExecuteContextC(ctx)
+	if err == nil {
+		err = refuseHelpOfProgram(cmd)
+	}
 	var own *statusError
 	if err != nil && !(errors.As(err, &own) && own.printed) {
 		_, _ = fmt.Fprintln(root.ErrOrStderr(), "muster: "+oneLine(err.Error()))
 	}
 	return exitStatus(err)
+}
+
+// refuseHelpOfProgram fails if a command that runs a program has printed its help instead, as for muster run web1 df -h.
+func refuseHelpOfProgram(cmd *cobra.Command) error {
+	f := cmd.Flags()
+	if f.Changed("help") && strings.Contains(cmd.Use, "ARGUMENT...") && (f.NArg() > 1 || f.NArg() == 1 && f.Changed("query")) {
+		return usagef("nothing was run, since -h and --help ask for this help: write -- before the program")
+	}
+	return nil
 }
 
 // Root returns the command `muster` with all client commands and others. env returns environment variables.

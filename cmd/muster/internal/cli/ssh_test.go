@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"io"
 	"maps"
 	"strings"
 	"testing"
@@ -16,6 +17,22 @@ func TestNamesForOpenSSHAreSafeAndReversible(t *testing.T) {
 	account, got, err := (&session{cmd: &cobra.Command{}}).destination("ann@example.org@" + name)
 	if name != "%2Doa%2Bb+Pr%C3%A9%20prod+w%40%27%24%28id%29%2541.muster" || account != "ann@example.org" || !maps.Equal(got, params) {
 		t.Errorf("%s is %s at %v: %v", name, account, got, err)
+	}
+}
+
+func TestHelpFlagOfAProgramIsNoSuccess(t *testing.T) {
+	t.Parallel()
+	for line, want := range map[string]int{
+		"run web1 df -h": exitUsage, "run -q env:prod free -h": exitUsage, "ssh root@web1 shutdown -h now": exitUsage,
+		"run -h": exitDone, "run web1 --help": exitDone, "ssh root@web1 -h": exitDone, "host install web1 shop -h": exitDone,
+	} {
+		root := Root("dev", func(string) string { return "" })
+		root.SetArgs(strings.Fields(line))
+		root.SetOut(io.Discard)
+		root.SetErr(io.Discard)
+		if got := Execute(t.Context(), root); got != want {
+			t.Errorf("%s: status %d, want %d", line, got, want)
+		}
 	}
 }
 
