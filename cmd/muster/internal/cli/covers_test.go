@@ -283,7 +283,7 @@ func (r *recorder) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	r.mu.Lock()
 	r.asked[route.Name+"@"+route.Level] = true
 	r.mu.Unlock()
-	_, _ = io.WriteString(w, `{"count":0,"items":[],"name":"x","token":"t","state":"READY"}`)
+	_, _ = io.WriteString(w, `{"count":0,"items":[],"id":"x","name":"x","token":"t","state":"READY"}`)
 }
 
 // TestEveryOperationHasACommand runs a command for every operation, and checks that it calls the operation.

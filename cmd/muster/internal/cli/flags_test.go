@@ -147,7 +147,7 @@ func sampleValues(f *pflag.Flag) (a, b string) {
 	switch {
 	case f.Value.Type() == "bool":
 		return fmt.Sprint(f.DefValue != "true"), ""
-	case strings.Contains(f.Value.Type(), "int"):
+	case strings.Contains(f.Value.Type(), "int"), f.Value.Type() == "float64":
 		return "7", "8"
 	case f.Value.Type() == "duration":
 		return "7s", "8s"

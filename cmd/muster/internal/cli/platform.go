@@ -68,7 +68,9 @@ func addDHCPFlag(show *command) {
 	cols := show.columns
 	show.send = func(s *session, op client.Op) error {
 		dhcp := s.on("dhcp")
-		if dhcp {
+		if dhcp && s.on("show-secrets") {
+			return usagef("the lines of --dhcp have no secrets: leave --show-secrets out")
+		} else if dhcp {
 			op = client.Op{Name: "platforms.dhcp.show", Params: op.Params}
 		}
 		var whole json.RawMessage
