@@ -17,11 +17,17 @@ import (
 // pollInterval is the time between two requests while waiting.
 const pollInterval = 500 * time.Millisecond
 
+// soakTimeout is the default of --timeout with --soak.
+const soakTimeout = 7 * 24 * time.Hour
+
 // wait runs until with the timeout in --timeout.
 func (s *session) wait(until func(ctx context.Context) error) error {
 	timeout, err := s.cmd.Flags().GetDuration("timeout")
 	if err != nil {
 		return err
+	}
+	if s.cmd.Flags().Changed("soak") && !s.cmd.Flags().Changed("timeout") { // the default would end during the first soak
+		timeout = soakTimeout
 	}
 	ctx, cancel := context.WithTimeoutCause(s.ctx, timeout, timeoutError(timeout))
 	defer cancel()
