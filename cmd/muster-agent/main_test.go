@@ -127,7 +127,7 @@ func TestCommandLine(t *testing.T) {
 		"state is a file":           {[]string{"run", "--bus", bus, "--state", file}, 1, "state directory"},
 		"simulation without a root": {[]string{"run", "--bus", bus, "--simulate"}, 64, "--simulate needs --root"},
 		"a period too short":        {[]string{"run", "--bus", bus, "--check-interval", "1ms"}, 64, "at least 1s"},
-		"status, not enrolled":      {[]string{"status", "--state", state}, 0, "start the agent with --token-file first"},
+		"status, not enrolled":      {[]string{"status", "--state", state}, 0, "start the agent with --token-file or --discover"},
 		"status as json":            {[]string{"status", "--state", state, "-o", "json"}, 0, `"member": false`},
 		"status in ink":             {[]string{"status", "-o", "ink"}, 64, "use table or json"},
 		"status of a journal":       {[]string{"status", "--state", "/proc/self/nothing"}, 0, "holds no enrolled agent"},

@@ -152,7 +152,7 @@ func (s status) printAgent(stdout io.Writer, dir string) error {
 		return err
 	}
 	if !s.Member {
-		_, err := fmt.Fprintf(stdout, "%s holds no enrolled agent: start the agent with --token-file first.\n\n", dir)
+		_, err := fmt.Fprintf(stdout, "%s holds no enrolled agent: start the agent with --token-file or --discover. If it runs with flags, give them here too.\n\n", dir)
 		return err
 	}
 	w := tabwriter.NewWriter(stdout, 0, 0, 2, ' ', 0)

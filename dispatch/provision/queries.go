@@ -22,6 +22,8 @@ type DriverQueries struct {
 	Drivers drivers.Set
 	// Addresses returns the URLs at which machines reach a node and the bus; it may be nil.
 	Addresses func() (node string, bus []string)
+	// HasAgentPackages reports whether machines can install the agent from this node; nil: they can.
+	HasAgentPackages func() bool
 	// MachineToken returns the enrolment token of an instance.
 	MachineToken func(r state.Reader, i *model.InstanceRow) (string, error)
 	// ClusterID returns the id that marks the objects that drivers create. A restore may change it.

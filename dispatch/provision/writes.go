@@ -19,7 +19,7 @@ import (
 
 // CheckWrite judges the platforms and settings that a transaction has written. admin is set for an administrator of the site, whose
 // platforms, addresses and paths it marks as approved. It returns warnings about settings that do not reach existing machines at
-// once. Error: Forbidden.
+// once, and about new machines that will get no agent. Error: Forbidden.
 //
 // Its refusals only come early. What protects the node is that a driver gets it for approved rows alone.
 func (d DriverQueries) CheckWrite(tx *state.Tx, admin bool) (warnings []string, err error) {
@@ -48,7 +48,26 @@ func (d DriverQueries) CheckWrite(tx *state.Tx, admin bool) (warnings []string, 
 			return nil, err
 		}
 	}
+	if d.lacksAgentPackages(tx) {
+		warnings = append(warnings, "the installation of the agent will fail, unless an image has it already, since the node has no agent packages: "+
+			"install the server's package, or run make packages and start the node with --agent-packages dist/agent")
+	}
 	return warnings, nil
+}
+
+// lacksAgentPackages reports whether a transaction provisions a machine that is to download its agent from a node that has none.
+func (d DriverQueries) lacksAgentPackages(tx *state.Tx) bool {
+	if d.HasAgentPackages == nil || d.Drivers.Any != nil { // simulated machines download nothing
+		return false
+	}
+	for _, e := range state.Changed[model.InstanceRow](tx) {
+		if i := e.New; i != nil && i.Provisioning && !i.Agentless && (e.Old == nil || e.Old.ID != i.ID) {
+			if _, dist, err := lookup.DistributionOf(tx.Untracked(), i.OrgID, i.HostID); err == nil && plan.DownloadsAgent(tx.Untracked(), dist) {
+				return !d.HasAgentPackages()
+			}
+		}
+	}
+	return false
 }
 
 func isUnchanged(e state.RowChange[model.SettingRow]) bool {

@@ -9,6 +9,7 @@ import (
 	"github.com/muster-hq/muster/dispatch/provision"
 	"github.com/muster-hq/muster/drivers"
 	"github.com/muster-hq/muster/drivers/libvirt"
+	"github.com/muster-hq/muster/drivers/pxe"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
@@ -300,4 +301,39 @@ func TestMachineThatLeftItsPlatformIsKeptWhileItsAgentIsConnected(t *testing.T) 
 			w.t.Errorf("want a new machine and no destruction, got %d", h.count("destroy"))
 		}
 	})
+}
+
+func TestProvisioningWarnsIfTheNodeHasNoAgentToInstall(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		file            string
+		packages, warns bool
+	}{{"${_agent.install_url}", false, true}, {"${_agent.install_url}", true, false}, {"${_agent.token}", false, false}} {
+		s := newLibvirtSite(t, remoteURL)
+		s.HasAgentPackages = func() bool { return c.packages }
+		tx := state.DryRun(s.DB.Local(), "")
+		d, err := orchestrate.CreateDistribution(tx, s.Org, model.Distribution{Name: "cloud", Files: []model.File{{Name: "user-data"}}}, "")
+		s.Must(err)
+		s.Must(orchestrate.PutFileContent(tx, s.Org, d.ID, "user-data", []byte(c.file)))
+		h, err := orchestrate.CreateHost(tx, s.Org, s.Env, model.Host{Name: "web2", Platform: new("lab"), Distribution: new("cloud")})
+		s.Must(err)
+		s.Must(orchestrate.Provision(tx, s.Org, h.ID, s.Driver))
+		if warnings, err := s.CheckWrite(tx, admin); err != nil || strings.Contains(fmt.Sprint(warnings), "no agent packages") != c.warns {
+			t.Errorf("%+v: %q, %v", c, warnings, err)
+		}
+	}
+}
+
+func TestScriptOfPXERendersInAPreview(t *testing.T) {
+	t.Parallel()
+	w := rulestest.New(t)
+	tx := state.DryRun(w.DB.Local(), "")
+	_, err := orchestrate.CreatePlatform(tx, w.Org, model.Platform{Name: "rack", Driver: model.Driver{ClassName: pxe.Class}})
+	w.Must(err)
+	h, err := orchestrate.CreateHost(tx, w.Org, w.Env, model.Host{Name: "web1", Platform: new("rack")})
+	w.Must(err)
+	script, err := plan.RenderPlatformFile(tx, w.Org, h.ID, "pxe.ipxe.fmt", plan.SeeAll, plan.Boot{Files: pxe.New().Defaults().Files})
+	if err != nil || !strings.Contains(string(script), "kernel http://MIRROR/KERNEL ") {
+		t.Errorf("%s, %v", script, err)
+	}
 }

@@ -221,10 +221,10 @@ func (s Subject) power(t T, p drivers.Power) {
 		}
 	}
 	if err := p.Power(t.Context(), s.call("dt-power", m.Handle), "dance"); !drivers.IsFinal(err) {
-		t.Errorf("an action that there is not: %v", err)
+		t.Errorf("an unknown action must fail for good; its error was: %v", err)
 	}
 	if err := p.Power(t.Context(), s.call("dt-none", ""), drivers.Start); !drivers.IsFinal(err) {
-		t.Errorf("a machine that there is not is started: %v", err)
+		t.Errorf("start of a machine that does not exist must fail for good (a program prints \"error\"); its error was: %v", err)
 	}
 }
 

@@ -118,6 +118,10 @@ func parseAddresses(text string) ([]string, error) {
 	var all []string
 	for part := range strings.SplitSeq(text, ",") {
 		mac, ok := parseMAC(strings.TrimSpace(part))
+		if !ok && strings.TrimSpace(part) != "" {
+			return nil, drivers.Invalid(keyMAC, "%.40q is not the address of a card: give six pairs of digits, like 52:54:00:12:34:56, "+
+				"and separate several addresses by commas", part)
+		}
 		if !ok || len(all) == maxAddresses {
 			return nil, drivers.Invalid(keyMAC, "set it on the host to the address of the card that boots from the network, like 52:54:00:12:34:56; "+
 				"separate up to %d by commas", maxAddresses)

@@ -167,6 +167,13 @@ func TestCheckNamesEachWrongSettingAndLeavesTheFakeBMCAlone(t *testing.T) {
 	}
 }
 
+func TestWrongAddressIsQuoted(t *testing.T) {
+	t.Parallel()
+	if _, err := parseAddresses("52:54:00:12:34:56,52:54:00:12:34"); err == nil || !strings.Contains(err.Error(), `"52:54:00:12:34" is not`) {
+		t.Error(err)
+	}
+}
+
 func FuzzAddresses(f *testing.F) {
 	f.Add("52-54-00-AB-CD-EF, 52:54:00:ab:cd:ef,5254.0000.0001")
 	f.Fuzz(func(t *testing.T, text string) {

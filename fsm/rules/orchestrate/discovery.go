@@ -151,7 +151,7 @@ func SetAutoAccept(tx *state.Tx, envID string, networks []string) error {
 }
 
 func errDiscoveryOff() error {
-	return model.Errorf(model.Conflict, "discovery is off in this environment: turn it on with muster environment discovery")
+	return model.Errorf(model.Conflict, "discovery is off in this environment: turn it on with muster environment discovery ENVIRONMENT on")
 }
 
 // RejectMachines keeps the machines with these codes out of an environment's waiting list. Error: Conflict (discovery is off).

@@ -105,7 +105,7 @@ func drivenMachine(tx *state.Tx, orgID, hostID string, driver func(string) (Driv
 	case i.Gone:
 		return nil, nil, nil, info, model.Errorf(model.Conflict, "host %q: %s", h.Name, DeletedOnPlatform)
 	case i.Provisioning && hasWork && w.Provisions():
-		return nil, nil, nil, info, model.Errorf(model.Conflict, "host %q is being provisioned (step %s, since %s): wait until it is ready, or delete the instance",
+		return nil, nil, nil, info, model.Errorf(model.Conflict, "host %q is being provisioned (step %s, since %s): wait until it is ready, or destroy its machine",
 			h.Name, w.Stage, model.FormatTime(w.Begun))
 	}
 	if info, ok = driver(p.Document.Driver.ClassName); !ok {

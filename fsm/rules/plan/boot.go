@@ -299,6 +299,9 @@ func newMachineRenderer(ctx context.Context, r state.Reader, host *model.HostRow
 		return nil, model.Errorf(model.NotFound, "context not found")
 	}
 	vars := m.with(own.vars, boot.Token)
+	if owner.Level == model.LevelPlatformContext {
+		maps.Copy(vars, networkBootExamples(r, host))
+	}
 	for name, value := range boot.Vars {
 		vars[name] = model.ToJSON(value)
 	}
@@ -317,6 +320,17 @@ func newMachineRenderer(ctx context.Context, r state.Reader, host *model.HostRow
 	vars[distributionVariable] = model.ToJSON(m.distribution.vars)
 	m.prepare(own.Renderer, vars)
 	return own.Renderer, nil
+}
+
+// networkBootExamples returns values for previews of the variables that the PXE driver gives its script; nil for other platforms.
+func networkBootExamples(r state.Reader, host *model.HostRow) variables {
+	if _, p, err := lookup.PlatformOf(r, host.OrgID, host.ID); err != nil || !strings.HasSuffix(p.Document.Driver.ClassName, ".PxeDriver") {
+		return nil
+	}
+	return variables{
+		"_kernel": []byte(`"http://MIRROR/KERNEL"`), "_initrd": []byte(`"http://MIRROR/INITRD"`), "_failure_url": []byte(`"http://NODE/FAILURE"`),
+		"_mac": []byte(`"52:54:00:00:00:00"`), "_firmware": []byte(`"bios"`),
+	}
 }
 
 // withPublicError renders with all secrets. Its errors are shown to all who may read the host, so they come from a rendering without any.
@@ -345,6 +359,13 @@ func DistributionSettings(r state.Reader, host *model.HostRow, boot Boot) (map[s
 			return nil, err
 		}
 		return m.distribution.vars, nil
+	})
+}
+
+// DownloadsAgent reports whether a file of a distribution names the script that installs the agent from a node.
+func DownloadsAgent(r state.Reader, d *model.DistributionRow) bool {
+	return slices.ContainsFunc(*d.FileList(), func(f model.File) bool {
+		return bytes.Contains(storedContent(r, d, f.Name), []byte("_agent.install_url"))
 	})
 }
 

@@ -66,7 +66,7 @@ func previewOwner(r state.Reader, host *model.HostRow, uses freemarker.Uses) mod
 	owners := machineOwners(r, host)
 	switch {
 	case len(owners) == 0:
-	case names("_mode", "_path", "_libvirt_uuid", "vm_capacity", distributionVariable):
+	case names("_mode", "_path", "_libvirt_uuid", "_kernel", "_mac", "vm_capacity", distributionVariable):
 		return owners[0]
 	case names("_urls", "_agent", "_report_url", "_applications", "_org", "_config", "_setup_url"):
 		return owners[len(owners)-1]

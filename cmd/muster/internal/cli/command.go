@@ -291,7 +291,7 @@ func (c command) print(s *session, op client.Op) error {
 		s.noteSkippedJob(answer)
 	}
 	if err == nil && s.tabular() && !c.raw && !s.reported && routeNamed(op.Name, op.Level).Method != spec.GET {
-		s.noteWritten(op, answer, c.waits == waitsForHost || c.waits == waitsItself)
+		c.noteWritten(s, op, answer)
 	}
 	return err
 }

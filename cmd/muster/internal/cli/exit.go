@@ -48,8 +48,8 @@ func failedError(failed int, what string) error {
 	return &statusError{status: exitTasksFailed, err: fmt.Errorf("%d %ss failed", failed, what)}
 }
 
-func timeoutError(after time.Duration) error {
-	return &statusError{status: exitWaitOver, err: fmt.Errorf("not done after %s; the work continues: see muster change list, or give --timeout", after)}
+func timeoutError(after time.Duration, progress string) error {
+	return &statusError{status: exitWaitOver, err: fmt.Errorf("not done after %s; the work continues: see %s, or give --timeout", after, progress)}
 }
 
 // exitStatus returns the exit status for the error of a command.

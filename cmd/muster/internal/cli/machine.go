@@ -235,7 +235,7 @@ func onMachine(done func(m machine) (bool, error)) func(s *session, op client.Op
 		if err := s.cl.Call(s.ctx, op, nil); err != nil || !s.on("wait") {
 			return err
 		}
-		return s.wait(func(ctx context.Context) error {
+		return s.waitShownBy("muster machine show "+op.Params["host"], func(ctx context.Context) error {
 			tick := time.NewTicker(pollInterval)
 			defer tick.Stop()
 			for last := ""; ; {

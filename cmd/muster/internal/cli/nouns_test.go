@@ -221,7 +221,7 @@ func TestWaitAndExitCodes(t *testing.T) {
 
 func TestExitCodeOfErrors(t *testing.T) {
 	for code, err := range map[int]error{
-		exitDone: nil, exitFailed: errors.New("x"), exitTasksFailed: fmt.Errorf("w: %w", failedError(2, "task")), exitWaitOver: timeoutError(time.Second),
+		exitDone: nil, exitFailed: errors.New("x"), exitTasksFailed: fmt.Errorf("w: %w", failedError(2, "task")), exitWaitOver: timeoutError(time.Second, "muster change list"),
 		exitConflict: model.Errorf(model.Conflict, "x"), exitUsage: usagef("x"), exitUnreachable: &client.UnreachableError{URL: "u", Err: errors.New("x")},
 		exitNotAllowed: model.Errorf(model.Forbidden, "x"),
 	} {

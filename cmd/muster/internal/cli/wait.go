@@ -22,6 +22,11 @@ const soakTimeout = 7 * 24 * time.Hour
 
 // wait runs until with the timeout in --timeout.
 func (s *session) wait(until func(ctx context.Context) error) error {
+	return s.waitShownBy("muster change list", until)
+}
+
+// waitShownBy is wait for work whose progress another command shows.
+func (s *session) waitShownBy(progress string, until func(ctx context.Context) error) error {
 	timeout, err := s.cmd.Flags().GetDuration("timeout")
 	if err != nil {
 		return err
@@ -29,10 +34,10 @@ func (s *session) wait(until func(ctx context.Context) error) error {
 	if s.cmd.Flags().Changed("soak") && !s.cmd.Flags().Changed("timeout") { // the default would end during the first soak
 		timeout = soakTimeout
 	}
-	ctx, cancel := context.WithTimeoutCause(s.ctx, timeout, timeoutError(timeout))
+	ctx, cancel := context.WithTimeoutCause(s.ctx, timeout, timeoutError(timeout, progress))
 	defer cancel()
 	if err = until(ctx); err != nil && s.ctx.Err() != nil {
-		return errors.New("interrupted while waiting; the work continues: see muster change list")
+		return errors.New("interrupted while waiting; the work continues: see " + progress)
 	}
 	return err
 }

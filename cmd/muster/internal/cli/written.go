@@ -14,9 +14,9 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// noteWritten prints to standard error what a write did, and where. answer is the server's response, if it is known. later says that
-// the write only requested something.
-func (s *session) noteWritten(op client.Op, answer []byte, later bool) {
+// noteWritten prints to standard error what a write did, and where. answer is the server's response, if it is known.
+func (c command) noteWritten(s *session, op client.Op, answer []byte) {
+	later := c.waits == waitsForHost || c.waits == waitsItself // the write only requests something
 	route := routeNamed(op.Name, op.Level)
 	verb, _, _ := strings.Cut(s.cmd.Name(), "-")
 	var doc struct {
@@ -39,6 +39,8 @@ func (s *session) noteWritten(op client.Op, answer []byte, later bool) {
 		text = fmt.Sprintf("change %d of %s: %s", *doc.OrderNum, host, doc.Description)
 	case later && doc.Done:
 		text = "nothing to change: " + verb + " " + object
+	case c.waits == waitsItself && s.on("wait"):
+		text = "done: " + verb + " " + object
 	case later || route.Status == http.StatusAccepted || verb == "destroy":
 		text = "requested: " + verb + " " + object
 	}

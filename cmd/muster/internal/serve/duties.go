@@ -18,6 +18,7 @@ import (
 	"github.com/muster-hq/muster/api"
 	"github.com/muster-hq/muster/api/auth"
 	"github.com/muster-hq/muster/cluster"
+	"github.com/muster-hq/muster/deploy"
 	"github.com/muster-hq/muster/dispatch"
 	"github.com/muster-hq/muster/dispatch/bus"
 	"github.com/muster-hq/muster/dispatch/provision"
@@ -256,7 +257,7 @@ func (d *duties) queries(n *cluster.Node) provision.DriverQueries {
 		Drivers: d.cfg.machines(), MachineToken: d.cfg.enrolTokens().MachineToken,
 		Addresses: func() (string, []string) { return d.installs(n).addresses() },
 		ClusterID: n.ClusterID, View: n.View, Reach: d.cfg.reachOf, Memory: d.platformMemory, DialHypervisor: d.dialHypervisor,
-		Boots: bootNetwork{n, &d.boots},
+		Boots: bootNetwork{n, &d.boots}, HasAgentPackages: deploy.Installer{Dir: d.cfg.AgentPackages}.HasPackages,
 	}
 }
 
