@@ -4,6 +4,7 @@ import (
 	"net/http"
 	"strings"
 
+	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
@@ -95,6 +96,9 @@ func (c *call) dryRun() (reply, error) {
 		c.addDrift(view, at, &plan)
 		c.addPredictions(view, at, &plan)
 		c.completePlan(&plan)
+	}
+	for _, warning := range c.machineWarnings {
+		c.header.Add(spec.HeaderWarning, warning)
 	}
 	c.setStateHeaders(view.Epoch(), view.Index())
 	return encode(http.StatusOK, plan)

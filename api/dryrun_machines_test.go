@@ -6,8 +6,11 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-hq/muster/api"
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
 )
 
 // A dry run of provisioning shows the rendered files for the machine, and the changes that the host will get, as
@@ -92,5 +95,22 @@ func TestDryRunOfProvisioningWithProperties(t *testing.T) {
 	}
 	if file.Error == "" || !strings.Contains(file.Note, "not known yet") || file.Diff != "" {
 		t.Errorf("a file that cannot be rendered yet: %+v", file)
+	}
+}
+
+// warningPlatforms warns of every write.
+type warningPlatforms struct{ fakeMachines }
+
+func (warningPlatforms) CheckWrite(*state.Tx, bool) ([]string, error) {
+	return []string{"no agent packages"}, nil
+}
+
+func TestDryRunHasTheWarningsOfAFakePlatform(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, func(c *api.Config) { c.Machines, c.Platforms = fakeMachines{}, warningPlatforms{} }).seed()
+	s.machine("new", "")
+	a := s.raw("POST", inAcme+"/environments/Dev/hosts/new/instance/?dry_run=true", "{}")
+	if got := a.header.Get(spec.HeaderWarning); a.status != 200 || got != "no agent packages" {
+		t.Errorf("%d, warning %q: %s", a.status, got, a.body)
 	}
 }

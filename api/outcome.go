@@ -45,7 +45,7 @@ type outcome struct {
 	selection       model.Plan // what the dry run of an action found out about its hosts
 	warnings        []string   // of the changes that the write has queued
 	summary         string     // message of the audit record, if the path does not say what was done
-	machineWarnings []string   // about settings that existing machines get later or never
+	machineWarnings []string   // of Platforms.CheckWrite
 }
 
 // reply is an encoded response.
