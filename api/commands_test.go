@@ -146,3 +146,14 @@ func TestAuditLogHasChecksAndTheCommandsOfJobs(t *testing.T) {
 		}
 	}
 }
+
+func TestSecretsOfAHostWithoutApplicationsAreMasked(t *testing.T) {
+	t.Parallel()
+	w := newWaveSite(t, 1)
+	w.write("DELETE", waveEnv+"/hosts/h00/applications/web", "")
+	w.write("POST", waveEnv+"/hosts/h00/settings/", `{"key": "pw", "value": "open-sesame", "schema": {"secret": true}}`)
+	w.write("PUT", waveEnv+"/hosts/h00/_run", `{"argv": ["login", "open-sesame"]}`)
+	if got := w.lastOf("acme").Message + agents.CleanOutput(w.db.Local(), w.IDs["h00"], " open-sesame"); strings.Contains(got, "sesame") {
+		t.Errorf("the audit record and the output are %q", got)
+	}
+}

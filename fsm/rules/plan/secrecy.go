@@ -157,9 +157,12 @@ func machineSecrets(r state.Reader, h *model.HostRow) []model.Owner {
 
 // secretTexts returns the strings of all secret settings that apply to anything on a host.
 func secretTexts(r state.Reader, h *model.HostRow) []string {
-	owners := machineOwners(r, h)
-	for _, ctx := range state.List[model.ContextRow](r, model.ContextsOf(h.ID)) {
+	owners, contexts := machineOwners(r, h), state.List[model.ContextRow](r, model.ContextsOf(h.ID))
+	for _, ctx := range contexts {
 		owners = append(owners, lookup.OwnerOf(ctx))
+	}
+	if len(contexts) == 0 { // otherwise they inherit its settings
+		owners = append(owners, lookup.OwnerOf(h))
 	}
 	var out []string
 	marked := newMarks(r, h.OrgID)
