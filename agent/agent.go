@@ -18,9 +18,9 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/agent/cause"
-	"github.com/muster-hq/muster/agent/once"
 	"github.com/muster-hq/muster/agent/inventory"
 	"github.com/muster-hq/muster/agent/journal"
+	"github.com/muster-hq/muster/agent/once"
 	"github.com/muster-hq/muster/agent/ownership"
 	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/agent/risky"

@@ -69,7 +69,9 @@ const Barred = "barred"
 // Runner returns the duty for rollouts, on a server that has version 2.0 of the agent.
 func (s *Site) Runner() rollout.Runner {
 	binary := func(string) (version, digest string, err error) { return "2.0", "digest", nil }
-	may := func(_ state.Reader, actor model.JobActor, _ *model.HostRow, _ model.Right) bool { return actor.Name != Barred }
+	may := func(_ state.Reader, actor model.JobActor, _ *model.HostRow, _ model.Right) bool {
+		return actor.Name != Barred
+	}
 	return rollout.Runner{Store: s.DB, World: rollout.World{AgentBinary: binary, May: may}}
 }
 

@@ -209,7 +209,9 @@ func TestProvisioningControlsPowerAndBootDeviceOfFakeRedfish(t *testing.T) {
 	r.refused("machine provision web1", "power.password")
 	setPassword("changed-s3cret")
 	r.run("machine provision web1")
-	waitBMC("a boot from the network", func(m bmctest.Machine) bool { return slices.Equal(m.Boots, []string{"Pxe"}) && m.Override == "Disabled" })
+	waitBMC("a boot from the network", func(m bmctest.Machine) bool {
+		return slices.Equal(m.Boots, []string{"Pxe"}) && m.Override == "Disabled"
+	})
 	r.waitInstance("web1", "boots from the network")
 
 	f.Update(func(m *bmctest.Machine) { m.Status = http.StatusServiceUnavailable }) // the installation does not need the BMC
