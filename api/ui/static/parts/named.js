@@ -17,7 +17,7 @@ export function addNamed(org, kind, urlOf, more = {}) {
     title: `Add ${nounOf(kind)}`,
     path: orgPath(org, `${kind}s`, ""),
     schema: formOf(namedFields),
-    command: ({ name, description }) => command(kind, "create", name, { org, description }),
+    command: ({ name, description }) => command(...nounOf(kind).split(" "), "create", name, { org, description }),
     onDone: ({ name }) => navigate(urlOf(name)),
     ...more,
   });
@@ -34,7 +34,7 @@ export function namedActions({ org, kind, name, urlOf, refused = "", typeName = 
       onDone,
       schema: formOf(namedFields),
       pick: (doc) => ({ name: doc.name, description: doc.description }),
-      command: command(kind, "edit", name, { org }),
+      command: command(...nounOf(kind).split(" "), "edit", name, { org }),
     });
   const clone = () =>
     openEdit({
@@ -44,14 +44,14 @@ export function namedActions({ org, kind, name, urlOf, refused = "", typeName = 
       onDone,
       schema: formOf({ name: namedFields.name }),
       toRequest: (query) => ({ method: "PUT", query, body: undefined }),
-      command: (value) => command(kind, "clone", name, value.name, { org }),
+      command: (value) => command(...nounOf(kind).split(" "), "clone", name, value.name, { org }),
     });
   const remove = () =>
     confirmDelete({
       title: `Delete ${nounOf(kind)} ${name}`,
       path,
       typeName,
-      command: command(kind, "delete", name, { org }),
+      command: command(...nounOf(kind).split(" "), "delete", name, { org }),
       onDone: () => navigate(urlOf("")),
     });
   const driftFlag = { application: "application", environment: "env" }[kind];
