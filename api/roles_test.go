@@ -124,6 +124,9 @@ func (w *hostileSite) tryGroups(t *testing.T) {
 			switch {
 			case m.group == model.GroupNoAccess:
 				want = "hidden"
+			case r.Name == "hostsessions.kill" && m.group != model.GroupAdmin: // the session is another user's
+				want = "hidden"
+			case r.Name == "hostsessions.kill": // they administer its host
 			case work(r) == "enrol" && m.depth > 0: // the host has a secret of the organization
 				want = "refused"
 			case r.Name == "host.machine.adopt" && m.depth > 0: // the machine may come from any environment
