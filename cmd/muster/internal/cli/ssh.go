@@ -22,7 +22,7 @@ import (
 const sshSuffix = ".muster"
 
 func sshCommand() command {
-	return command{use: "ssh [DESTINATION] [flags] [-- ARGUMENT...]", short: "Open a shell on a host, or run a command there, without an open port", run: runSSH, raw: true, in: []string{"org", "env"},
+	return command{use: "ssh [DESTINATION] [flags] [-- ARGUMENT...]", short: "Open a shell on a host, without an open port", run: runSSH, raw: true, in: []string{"org", "env"},
 		long: `Run OpenSSH's ssh with a connection through the host's agent. The machine needs no sshd and no open port. DESTINATION is
 ACCOUNT@HOST or ACCOUNT@ENVIRONMENT/HOST. Words after -- go to ssh: its options, then a command. The exit status is that of ssh.
 
