@@ -90,6 +90,7 @@ func TestTerminalIsRecordedAndPlayed(t *testing.T) {
 	}
 	inspect(p, "sessions")
 	p.Click("Play session")
+	p.See("Speed") // the list also has a control "Play", and stays until the player has loaded
 	p.Click("Play")
 	p.See("first-42")
 	p.Fill("Speed", "16×")
