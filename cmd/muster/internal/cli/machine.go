@@ -194,9 +194,10 @@ func (m machine) failure() error {
 
 func isIdle(m machine) (bool, error) { return !m.working(), m.failure() }
 
+// isReady also waits for the driver: the agent can enrol before its last call has returned, and until then other work is refused.
 func isReady(m machine) (bool, error) {
 	if m.host.State != model.HostError {
-		return m.host.State == model.HostReady, nil
+		return m.host.State == model.HostReady && !m.working(), nil
 	}
 	if err := m.failure(); err != nil {
 		return false, err
