@@ -25,3 +25,15 @@ func Shared(t testing.TB, name string) (path string, on bool) {
 	}
 	return path, true
 }
+
+// Conda returns the directory of the programs that scripts/setup-lab has installed from conda-forge under a name. If they are
+// missing, it skips the test.
+func Conda(t testing.TB, name string) string {
+	t.Helper()
+	cache, _ := os.UserCacheDir() // then nothing is found
+	dir := filepath.Join(cache, "muster-"+name)
+	if _, err := os.Stat(filepath.Join(dir, "installed")); err != nil {
+		t.Skipf("%s is not installed: run scripts/setup-lab where micromamba is", name)
+	}
+	return filepath.Join(dir, "bin")
+}

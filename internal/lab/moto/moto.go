@@ -17,7 +17,6 @@ import (
 	"net/url"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -29,10 +28,10 @@ import (
 	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
 
 	"github.com/muster-hq/muster/internal/freeport"
-	"github.com/muster-hq/muster/internal/lab/guest"
 	"github.com/muster-hq/muster/internal/lab/pages"
 	"github.com/muster-hq/muster/internal/lab/site"
 	"github.com/muster-hq/muster/internal/poll"
+	"github.com/muster-hq/muster/internal/testenv"
 )
 
 // What the cloud has at first.
@@ -81,11 +80,7 @@ type Request struct {
 // New starts a cloud that ends with the test, with its proxy on listener. repository is the root of the source tree.
 func New(t testing.TB, repository string, listener net.Listener) *Cloud {
 	t.Helper()
-	cache, _ := os.UserCacheDir() // then moto is not found
-	bin, dir := filepath.Join(cache, "muster-moto", "bin"), t.TempDir()
-	if _, err := os.Stat(bin + "/moto_server"); err != nil {
-		guest.Skip(t, "moto is not installed: run scripts/setup-lab where micromamba is")
-	}
+	bin, dir := testenv.Conda(t, "moto"), t.TempDir()
 	c := &Cloud{t: t, launches: map[string]launch{}, seen: map[string]bool{}, admin: aws.Credentials{AccessKeyID: "none", SecretAccessKey: "none"}}
 	ports, err := freeport.Take("127.0.0.1", 1)
 	c.must(err)
