@@ -20,17 +20,18 @@ func TestCommandsRunAsAccountsAndAreKilledAsGroups(t *testing.T) {
 	r.contains(r.musterFails("run", host, "--", "sh", "-c", "echo >>/root/restarts; systemctl restart muster-agent"), "interrupted")
 	r.expect(sleeping, "sleep 1003")
 
+	r.waitMuster([]string{"host", "list", "agent:online", "-o", "name"}, host) // its result may be recorded before its return
 	r.sh("systemctl kill -s STOP muster-agent") // it seems to be online, so the broker holds the offer
-	r.contains(r.musterFails("run", host, "--expires", "2s", "--", "touch", "/root/late"), "not run")
+	r.contains(r.musterFails("run", host, "--wait", "--expires", "2s", "--", "touch", "/root/late"), "not run")
 	r.sh("mkdir /run/systemd/system/muster-agent.service.d; printf '[Service]\\nRestart=no\\n' >/run/systemd/system/muster-agent.service.d/no.conf\n" +
 		"systemctl daemon-reload; systemctl kill -s KILL muster-agent")
 	r.guest.Reboot(t)
 	r.muster("run", host, "--wait", "--", "true")
 	r.expect("test ! -e /root/late; wc -l </root/restarts", "1")
-	r.contains(r.muster("host", "show", host, "-o", "wide"), "READY", "IN_SYNC")
+	r.waitMuster([]string{"host", "show", host, "-o", "wide"}, "READY", "IN_SYNC")
 
 	r.write("/etc/muster-agent/agent.yaml", "session-users: [deploy]\n")
 	r.sh("systemctl restart muster-agent")
 	r.contains(r.musterFails("run", host, "--wait", "--", "id"), `only as deploy, not as "root"`)
-	r.contains(r.muster("run", host, "--as", "deploy", "--", "id", "-un"), "web1: deploy")
+	r.contains(r.muster("run", host, "--wait", "--as", "deploy", "--", "id", "-un"), "web1: deploy")
 }
