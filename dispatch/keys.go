@@ -15,28 +15,22 @@ import (
 const foreignKeyProblem = "it trusts a key of the organization that this cluster cannot derive, as after a restore without the newest cluster key: " +
 	"restore with the newest exported keys, or run muster machine reenrol"
 
-// keysFor returns the keys for the messages between an agent and its organization.
-func keysFor(r state.Reader, a *model.Agent) (wire.Orchestrator, error) {
+// seal returns a signed and encrypted message for an agent.
+func seal(r state.Reader, a *model.Agent, kind wire.Kind, body any) ([]byte, error) {
 	k, err := agents.KeysOf(r, a.OrgID)
 	if err != nil {
-		return wire.Orchestrator{}, err
+		return nil, err
 	}
-	o := wire.Orchestrator{Key: k.Signing, SealingKeys: k.Sealing, AgentKey: a.PublicKey, AgentSealingKey: a.SealingKey}
+	o := wire.Orchestrator{Key: k.Signing, AgentKey: a.PublicKey, AgentSealingKey: a.SealingKey}
 	if !a.OrgKeys.Equal(k.Public) {
 		if earlier := k.SigningKeyOf(r, a.OrgKeys); earlier != nil {
 			o.Succession, err = wire.SignSuccession(earlier, wire.OrganizationKeys(k.Public))
 		}
 	}
-	return o, err
-}
-
-// seal returns a signed and encrypted message for an agent.
-func seal(r state.Reader, a *model.Agent, kind wire.Kind, body any) ([]byte, error) {
-	keys, err := keysFor(r, a)
 	if err != nil {
 		return nil, err
 	}
-	return keys.Seal(kind, body)
+	return o.Seal(kind, body)
 }
 
 // sealFor is seal for the agent with an id.
@@ -69,9 +63,9 @@ func (d *Dispatcher) openAgentMessage(data []byte, kind wire.Kind, into any) (*m
 	if err != nil {
 		return nil, err
 	}
-	keys, err := keysFor(view, a)
+	keys, err := agents.SealingKeysOf(view, a.OrgID)
 	if err == nil {
-		err = keys.Open(data, kind, into)
+		err = wire.Orchestrator{SealingKeys: keys, AgentKey: a.PublicKey}.Open(data, kind, into)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%s of agent %s: %w", kind, a.ID, err)

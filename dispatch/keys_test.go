@@ -69,7 +69,11 @@ func TestEveryChangeRunsOnceAcrossTwoRotations(t *testing.T) {
 		if err := agents.DeleteOldSealingKeys(r.ctx, r.db, r.db.Local()); err != nil {
 			t.Fatal(err)
 		}
-		return len(r.orgKeys().Sealing)
+		keys, err := agents.SealingKeysOf(r.db.Local(), r.org)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return len(keys)
 	}
 	busy.waitForCurrentKeys()
 	if behind, kept := agents.AgentsWithOldKeys(r.db.Local(), r.org), deleteOld(); behind != 1 || kept != 3 {

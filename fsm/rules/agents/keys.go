@@ -27,10 +27,9 @@ const maxSealingKeys = 8
 // maxLostRotations bounds how far an agent can move the generation, so that a thief of an old secret cannot make it overflow.
 const maxLostRotations = 1 << 20
 
-// Keys are the keys with which an organization talks to its agents.
+// Keys are the keys with which an organization signs the messages for its agents.
 type Keys struct {
 	Signing ed25519.PrivateKey
-	Sealing []*ecdh.PrivateKey // newest first
 	Public  model.OrgPublicKeys
 
 	row *model.OrgKey
@@ -42,15 +41,25 @@ func KeysOf(r state.Reader, orgID string) (Keys, error) {
 	if !ok {
 		return Keys{}, model.Errorf(model.NotFound, "the organization has no signing key")
 	}
-	k := Keys{Signing: signingKey(row.Secrets[0], row.Public.Generation), Public: row.Public, row: row}
+	return Keys{Signing: signingKey(row.Secrets[0], row.Public.Generation), Public: row.Public, row: row}, nil
+}
+
+// SealingKeysOf returns the keys that decrypt the messages of an organization's agents, newest first. They are apart from KeysOf, because
+// each key costs a multiplication on its curve, and a message needs only one kind. Error: NotFound.
+func SealingKeysOf(r state.Reader, orgID string) ([]*ecdh.PrivateKey, error) {
+	row, ok := state.Get[model.OrgKey](r, orgID)
+	if !ok {
+		return nil, model.Errorf(model.NotFound, "the organization has no sealing key")
+	}
+	var keys []*ecdh.PrivateKey
 	for _, raw := range row.SealingKeys {
 		key, err := ecdh.X25519().NewPrivateKey(raw)
 		if err != nil {
-			return Keys{}, fmt.Errorf("sealing key of organization %s: %w", orgID, err)
+			return nil, fmt.Errorf("sealing key of organization %s: %w", orgID, err)
 		}
-		k.Sealing = append(k.Sealing, key)
+		keys = append(keys, key)
 	}
-	return k, nil
+	return keys, nil
 }
 
 // SigningKeyOf returns the private signing key of another generation, or nil if the keys are not the organization's.
