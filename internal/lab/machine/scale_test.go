@@ -22,28 +22,30 @@ import (
 )
 
 // Each application of the large host has a directory, a script and largeFiles files: 500 resources.
-const (
-	largeApplications = 20
-	largeFiles        = 498
-)
+const largeFiles = 498
 
-// largeHost is a host with 10,000 resources.
+// largeHost is a host with thousands of resources.
 type largeHost struct {
 	*rig
+	apps  int
 	api   *client.Client
 	seen  int // number of the last change that was looked at
 	kills int
 }
 
-func TestTenThousandResourcesSurviveKillsOfAgent(t *testing.T) {
-	h := &largeHost{rig: start(t)}
+// The host has 2,000 resources, or 10,000 with MUSTER_LARGE_HOST=1.
+func TestThousandsOfResourcesSurviveKillsOfAgent(t *testing.T) {
+	h, full := &largeHost{rig: start(t), apps: 4}, os.Getenv("MUSTER_LARGE_HOST") != ""
+	if full {
+		h.apps = 20
+	}
 	var err error
 	h.api, err = h.site.Client(0)
 	h.must(err)
 	h.seen, err = h.api.LastChange(t.Context(), h.site.Params("host", host))
 	h.must(err)
 	var names []string
-	for i := range largeApplications {
+	for i := range h.apps {
 		names = append(names, h.describe(i))
 	}
 
@@ -57,7 +59,7 @@ func TestTenThousandResourcesSurviveKillsOfAgent(t *testing.T) {
 	}
 
 	var drifted, script []string
-	for i, n := range rand.Perm(largeApplications * largeFiles)[:100] {
+	for i, n := range rand.Perm(h.apps * largeFiles)[:100] {
 		path := largePath(n/largeFiles, n%largeFiles)
 		drifted, script = append(drifted, path), append(script, []string{"rm ", "chmod 600 ", "echo changed > "}[i%3]+path)
 	}
@@ -72,7 +74,9 @@ func TestTenThousandResourcesSurviveKillsOfAgent(t *testing.T) {
 	}
 	h.expect("cat /srv/runs", strings.Join(names, "\n"))
 	h.waitMuster([]string{"host", "show", host, "-o", "wide"}, "READY", "IN_SYNC")
-	h.checkLongHistory()
+	if full {
+		h.checkLongHistory()
+	}
 	t.Logf("the agent was killed %d times", h.kills)
 }
 
@@ -147,8 +151,8 @@ func (h *largeHost) checkFiles() map[string]string {
 		}
 		changed[f[0]] = f[2]
 	}
-	if len(changed) != largeApplications*largeFiles {
-		h.t.Fatalf("the host has %d files, want %d", len(changed), largeApplications*largeFiles)
+	if len(changed) != h.apps*largeFiles {
+		h.t.Fatalf("the host has %d files, want %d", len(changed), h.apps*largeFiles)
 	}
 	return changed
 }
