@@ -112,6 +112,12 @@ func wantsWebSocket(r *http.Request) bool {
 	return strings.EqualFold(r.Header.Get("Upgrade"), "websocket")
 }
 
+// upgradeRequired refuses a request that is no WebSocket, and names a client for it.
+func (c *call) upgradeRequired(client string) error {
+	c.header.Set("Upgrade", "websocket")
+	return &statusError{http.StatusUpgradeRequired, model.Errorf(model.Invalid, "this address takes a WebSocket, such as that of %s", client)}
+}
+
 // checkOrigin refuses pages of other sites: browsers let every page open a WebSocket, and send cookies with it.
 func (c *call) checkOrigin() error {
 	origin := c.req.Header.Get("Origin")
@@ -149,8 +155,7 @@ func relayVNC(c *call, view *state.View, at scope) (any, error) {
 	}
 	defer machine.Close()
 	if !wantsWebSocket(c.req) { // last, since browsers do not show a page why a WebSocket was refused
-		c.header.Set("Upgrade", "websocket")
-		return nil, &statusError{http.StatusUpgradeRequired, model.Errorf(model.Invalid, "this address takes a WebSocket, such as that of noVNC")}
+		return nil, c.upgradeRequired("noVNC")
 	}
 	c.at, c.showsSecret = at, true
 	if err := c.auditSecretRead(strings.Join(c.segs, "/")); err != nil {

@@ -173,8 +173,7 @@ func relaySSH(c *call, view *state.View, at scope) (any, error) {
 		return nil, err
 	}
 	if !wantsWebSocket(c.req) {
-		c.header.Set("Upgrade", "websocket")
-		return nil, &statusError{http.StatusUpgradeRequired, model.Errorf(model.Invalid, "this address takes a WebSocket: use muster ssh")}
+		return nil, c.upgradeRequired("muster ssh")
 	}
 	s, err := c.openHostSession(view, at, account, model.ClientSSH)
 	if err != nil {

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"strconv"
 	"sync"
 	"time"
@@ -65,8 +64,7 @@ func relayTerminal(c *call, view *state.View, at scope) (any, error) {
 		return nil, model.Errorf(model.Invalid, "columns, rows: give numbers from 1 to %d", maxTerminalSize)
 	}
 	if !wantsWebSocket(c.req) {
-		c.header.Set("Upgrade", "websocket")
-		return nil, &statusError{http.StatusUpgradeRequired, model.Errorf(model.Invalid, "this address takes a WebSocket, such as that of the web interface")}
+		return nil, c.upgradeRequired("the web interface")
 	}
 	// Browsers do not show a page why a WebSocket was refused, so the machine's refusal is a message.
 	socket, err := c.acceptWebSocket()
