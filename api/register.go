@@ -23,7 +23,7 @@ func register(c *call, _ *state.View, _ scope) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := checkPassword(doc.Password); err != nil {
+	if err := ValidatePassword(doc.Password); err != nil {
 		return nil, err
 	}
 	if a, err := mail.ParseAddress(doc.Email); err != nil || a.Address != doc.Email {

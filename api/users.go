@@ -18,7 +18,8 @@ const (
 	maxPassword = 512
 )
 
-func checkPassword(p string) error {
+// ValidatePassword returns Invalid if a password is too short or too long.
+func ValidatePassword(p string) error {
 	if utf8.RuneCountInString(p) < minPassword || len(p) > maxPassword {
 		return model.Errorf(model.Invalid, "password: give at least %d characters, and at most %d bytes", minPassword, maxPassword)
 	}
@@ -31,7 +32,7 @@ func hashPassword(c *call) error {
 	if err != nil {
 		return err
 	}
-	if err := checkPassword(doc.Password); err != nil {
+	if err := ValidatePassword(doc.Password); err != nil {
 		return err
 	}
 	c.passwordHash, err = c.srv.passwords.Hash(c.req.Context(), c.address, doc.Password)

@@ -374,7 +374,11 @@ func decodeError(resp *http.Response, b []byte) error {
 	var p spec.Problem
 	e := &model.Error{Code: spec.CodeOf(resp.StatusCode), RetryAfter: retryAfter(resp.Header)}
 	if json.Unmarshal(b, &p) != nil || len(p.Error) == 0 {
-		e.Messages = []string{fmt.Sprintf("%s responded with %s: is it the root of a Muster API? It ends in /api", resp.Request.URL.Redacted(), resp.Status)}
+		hint := "is it the root of a Muster API? It ends in /api"
+		if resp.StatusCode == http.StatusServiceUnavailable {
+			hint = "a load balancer finds no ready node, so the nodes are down or have no leader; ask them directly with muster cluster status --server NODE"
+		}
+		e.Messages = []string{fmt.Sprintf("%s responded with %s: %s", resp.Request.URL.Redacted(), resp.Status, hint)}
 		return e
 	}
 	if e.Messages = p.Error; p.Code != "" {

@@ -65,6 +65,7 @@ func TestServerErrors(t *testing.T) {
 		{409, `{"error":["a","b"],"code":"conflict"}`, model.Conflict, "a; b"},
 		{404, `{"error":["gone"]}`, model.NotFound, "gone"},
 		{504, `{"error":["who knows"],"code":"unknown"}`, model.Unknown, "who knows"},
+		{503, `<html>No server`, model.Unavailable, "the nodes are down or have no leader"},
 		{502, `<html>Bad Gateway`, model.Unavailable, "502 Bad Gateway: is it the root of a Muster API? It ends in /api"},
 		{302, ``, model.Internal, "302 Found"},
 		{400, `{}`, model.Invalid, "400"},

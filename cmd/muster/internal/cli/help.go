@@ -30,7 +30,7 @@ func helpGroups() map[string][]helpGroup {
 			{"Describe", "create update edit clone label move delete application platform distribution role group"},
 		},
 		"muster cluster": {
-			{"Members", "status token join leave remove transfer-leadership reset-time"},
+			{"Members", "status health token join leave remove transfer-leadership reset-time"},
 			{"Keys", "key rotate-gossip-key rotate-login-keys"},
 			{"Backup and repair", "snapshot recover debug"},
 		},

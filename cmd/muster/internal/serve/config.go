@@ -47,6 +47,7 @@ type config struct {
 	TrustedProxies    string
 	ProxyProtocol     bool
 
+	AdminPasswordFile string
 	OpenRegistration                 bool
 	SMTP, SMTPFrom, SMTPPasswordFile string
 	OIDC                             oidc
@@ -132,6 +133,8 @@ func (c *config) defineWeb(s *settings) {
 	s.StringVar(&c.Origins, "cors-origins", "", "origins that may use the REST API in a browser (CORS), like https://console.example.org, separated by commas (default: none)")
 	s.StringVar(&c.TrustedProxies, "trusted-proxies", "", "load balancers whose X-Forwarded-For is trusted: addresses and networks separated by commas")
 	s.BoolVar(&c.ProxyProtocol, "proxy-protocol", false, "accept the PROXY protocol at --http from the trusted proxies")
+	s.StringVar(&c.AdminPasswordFile, "admin-password-file", "", "`file` with the password that the first administrator of a new cluster gets; an existing cluster ignores it (default: a random one, written to admin-password in the data directory)")
+	s.check(c.checkAdminPassword)
 	s.BoolVar(&c.OpenRegistration, "open-registration", false, "let anybody register an account; it is usable once its mail address is confirmed")
 	s.StringVar(&c.SMTP, "smtp", "", "mail server for confirmations and notification channels: smtp://[USER@]HOST:587, or smtps://[USER@]HOST:465 for TLS from the start; without it the log contains the tokens of registrations")
 	s.StringVar(&c.SMTPFrom, "smtp-from", "", "sender of the mails")

@@ -1,6 +1,7 @@
 package serve
 
 import (
+	"cmp"
 	"context"
 	"crypto/ed25519"
 	"crypto/rand"
@@ -174,7 +175,7 @@ func (d *duties) firstAdministrator(ctx context.Context, lead *cluster.Lead) err
 		return err
 	}
 	if len(account.Users(view)) == 0 {
-		password, err := firstPassword(d.cfg.passwordFile())
+		password, err := d.cfg.adminPassword()
 		if err != nil {
 			return err
 		}
@@ -187,7 +188,7 @@ func (d *duties) firstAdministrator(ctx context.Context, lead *cluster.Lead) err
 		if err != nil {
 			return fmt.Errorf("create the first administrator: %w", err)
 		}
-		d.log.Info("created the first administrator", "user", adminName, "password_file", d.cfg.passwordFile())
+		d.log.Info("created the first administrator", "user", adminName, "password_file", cmp.Or(d.cfg.AdminPasswordFile, d.cfg.passwordFile()))
 	}
 	<-ctx.Done()
 	return nil

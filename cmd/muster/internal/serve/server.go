@@ -41,7 +41,8 @@ func ServerCommand(version string, machines *drivers.Set) *cobra.Command {
 		Long: `Run one orchestrator node: the REST API, its share of the replicated state, and a hub for agents.
 
 On an empty data directory it makes a cluster of one, with its own certificate authority and a first
-administrator, whose password it writes to DATA/admin-password. Further nodes join it:
+administrator, whose password it writes to DATA/admin-password unless you give --admin-password-file.
+Further nodes join it:
 
   muster cluster token create --uses 2 > join-token                   # on the first node
   muster server --name n2 --join n1:8001 --token-file join-token      # on each other node
