@@ -50,7 +50,12 @@ func clusterEndpoints() map[string]endpoint {
 		"cluster.remove": of(noBody, noSecrets, auditedAfter, func(c *call, _ *state.View, cl Cluster) (any, error) {
 			return done{true}, cl.Remove(c.req.Context(), c.params["name"], c.flag("force", false))
 		}),
-		"cluster.join": of(smallBody, noSecrets, auditsItself, withBody(joinCluster)),
+		"cluster.loglevel.list": of(noBody, noSecrets, unaudited, func(c *call, _ *state.View, cl Cluster) (any, error) {
+			return list(cl.LogLevels(c.req.Context())), nil
+		}),
+		"cluster.loglevel.set": of(smallBody, noSecrets, auditsItself, withBody(setLogLevel)),
+		"cluster.debug.bundle": of(noBody, noSecrets, auditsItself, saveBundle),
+		"cluster.join":         of(smallBody, noSecrets, auditsItself, withBody(joinCluster)),
 	}
 }
 

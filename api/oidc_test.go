@@ -27,7 +27,7 @@ const (
 // withProvider returns a site with an OpenID provider.
 func withProvider(t *testing.T, issuer string, register bool) *site {
 	t.Helper()
-	p, err := auth.NewProvider(auth.ProviderConfig{Issuer: issuer, ClientID: "muster", ClientSecret: providerSecret, Scopes: []string{}})
+	p, err := auth.NewProvider(auth.ProviderConfig{Issuer: issuer, ClientID: "muster", ClientSecret: func() string { return providerSecret }, Scopes: []string{}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -40,6 +40,7 @@ type Store interface {
 
 // Cluster manages the cluster.
 type Cluster interface {
+	Diagnostics
 	// Status returns what this node knows about the cluster.
 	Status(ctx context.Context) (spec.ClusterStatus, error)
 	// Token creates a join token for a number of nodes, 0 for any number.

@@ -35,6 +35,8 @@ type Config struct {
 	Tables           []state.TableDef // in addition to the cluster's own
 	Bootstrap        Bootstrap        // if DataDir belongs to a member, only its Expect, Secret and Join are used
 	Duties           []NamedDuty      // run while this node leads
+	// HandleMemberQuery answers QueryMember. It may be nil.
+	HandleMemberQuery func(ctx context.Context, query []byte) ([]byte, error)
 	// HandleQuery answers QueryLeader on the leader. It must not change anything. After an error without a code
 	// the query is repeated, here or on the next leader. It may be nil.
 	HandleQuery   func(ctx context.Context, question []byte) ([]byte, error)

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"time"
 
@@ -120,6 +121,9 @@ func (n *Node) handleRequest(ctx context.Context, peer transport.Peer, op byte, 
 		return encodeTerm(n.raft.CurrentTerm()), nil
 	case opInfo:
 		return json.Marshal(n.info())
+	case opMemberQuery:
+		name, query, _ := strings.Cut(string(body), " ")
+		return n.answerMemberQuery(ctx, name, []byte(query))
 	case opKeys:
 		return n.sendKeys(body)
 	case opPeers:

@@ -25,6 +25,7 @@ const (
 	opReplace     = 'e' // a member's id in raft -> nothing: removes it unless it runs; leader only
 	opTransfer    = 'm' // a name or nothing -> nothing: transfers the leadership; leader only
 	opQuery       = 'a' // a query for Config.HandleQuery -> its response; leader only
+	opMemberQuery = 'n' // the member's name, a space and a query for Config.HandleMemberQuery -> its response
 	opKeys        = 'k' // JSON ids of cluster keys -> those that the node has
 	opOK          = '+'
 	opErr         = '-'

@@ -35,6 +35,13 @@ func (n *Node) SaveSnapshot(ctx context.Context, w io.Writer) (state.SnapshotInf
 	return sn.Info(), nil
 }
 
+// BackupKeys returns the active cluster key, and all that this node has.
+func (n *Node) BackupKeys() (active *seal.Key, all *seal.Keyring, err error) {
+	all = n.keysWith(nil)
+	active, err = all.Get(state.ClusterKeysOf(n.Local()).Active)
+	return active, all, err
+}
+
 // checkedStream fails once check does.
 type checkedStream struct {
 	check func() error

@@ -28,10 +28,10 @@ type Provider struct {
 
 // ProviderConfig configures a Provider.
 type ProviderConfig struct {
-	Issuer       string   // exactly as in the provider's documents, like https://login.example.org
-	ClientID     string   // of this server at the provider
-	ClientSecret string   // "" for a public client
-	Scopes       []string // besides openid; nil means profile and email
+	Issuer       string        // exactly as in the provider's documents, like https://login.example.org
+	ClientID     string        // of this server at the provider
+	ClientSecret func() string // returns the current secret; nil for a public client
+	Scopes       []string      // besides openid; nil means profile and email
 }
 
 // Subject is a person who logged in at a provider. Only Issuer and Subject identify the person; the other fields may change.
@@ -107,8 +107,12 @@ func (p *Provider) discover(ctx context.Context) (*oidc.Provider, error) {
 }
 
 func (p *Provider) oauth(found *oidc.Provider, redirect string) *oauth2.Config {
+	secret := ""
+	if p.cfg.ClientSecret != nil {
+		secret = p.cfg.ClientSecret()
+	}
 	return &oauth2.Config{
-		ClientID: p.cfg.ClientID, ClientSecret: p.cfg.ClientSecret, Endpoint: found.Endpoint(), RedirectURL: redirect,
+		ClientID: p.cfg.ClientID, ClientSecret: secret, Endpoint: found.Endpoint(), RedirectURL: redirect,
 		Scopes: append([]string{oidc.ScopeOpenID}, p.cfg.Scopes...),
 	}
 }

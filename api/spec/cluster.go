@@ -16,9 +16,50 @@ type ClusterStatus struct {
 	TimeAhead int64           `json:"timeAheadMs,omitempty"`   // how far the cluster's time is ahead of the nodes' clocks, if more than a minute
 	Bus       string          `json:"bus"`                     // the message bus in use
 	Unheard   int             `json:"agentsUnheard,omitempty"` // agents that have not reported yet what they did before a restore; their hosts get no changes
-	Backup    *Backup         `json:"backup,omitempty"`        // the last scheduled snapshot of this node
+	Backups   []Backup        `json:"backups,omitempty"`       // one for each target that this node is configured with
 	Key       ClusterKey      `json:"key"`
 	Members   []ClusterMember `json:"members"` // all nodes
+}
+
+// Backup is the state of scheduled snapshots to one target. File, Time and Bytes describe the last one that succeeded, and are absent
+// before the first.
+type Backup struct {
+	Target       string  `json:"target" enum:"local,s3"` // the disk of the node that responds, or the bucket that the leader uploads to
+	Location     string  `json:"location"`               // the directory, or the URL of the bucket
+	EverySeconds float64 `json:"everySeconds"`           // the interval
+	File         string  `json:"file,omitempty"`         // path on the node, or name of the object
+	Time         string  `json:"time,omitempty"`
+	Bytes        uint64  `json:"bytes,omitempty"` // size of the file
+	Error        string  `json:"error,omitempty"` // why the last attempt failed, or old snapshots were not deleted
+}
+
+// LogLevelRequest changes the log level of all nodes for a time.
+type LogLevelRequest struct {
+	Level string `json:"level" enum:"debug,info,warn,error,reset"` // reset returns to the configured level now
+	For   string `json:"for,omitempty"`                            // until the configured level returns; default "10m", at most "24h"
+}
+
+// LogLevel is the log level of a node.
+type LogLevel struct {
+	Node       string `json:"node"`
+	Level      string `json:"level,omitempty"`      // in use
+	Configured string `json:"configured,omitempty"` // the level of its configuration
+	Until      string `json:"until,omitempty"`      // when the configured level returns
+	Error      string `json:"error,omitempty"`      // why the node did not respond; the other fields are absent then
+}
+
+// BundleIndex is the file index.json, the first in a debug bundle.
+type BundleIndex struct {
+	Time  string       `json:"time"`
+	Nodes []BundleNode `json:"nodes"`
+}
+
+// BundleNode says what a debug bundle has of a node.
+type BundleNode struct {
+	Name    string   `json:"name"`
+	Missing bool     `json:"missing"`          // it did not respond
+	Files   int      `json:"files"`            // in the directory with its name
+	Errors  []string `json:"errors,omitempty"` // why it, or a file, is missing
 }
 
 // ClusterKey is the id of the cluster key in use, and the progress of a rotation.

@@ -210,15 +210,6 @@ type EnrolToken struct {
 	Warnings     []string          `json:"warnings,omitempty"`     // why the line may not work
 }
 
-// Backup is a scheduled snapshot on a node's disk. If Error is set, the last snapshot failed, and the other fields describe the
-// last one that succeeded.
-type Backup struct {
-	File  string `json:"file,omitempty"` // path on the node
-	Time  string `json:"time,omitempty"`
-	Bytes uint64 `json:"bytes,omitempty"` // size of the file
-	Error string `json:"error,omitempty"`
-}
-
 // Event says that an object was written. Its content must be read separately.
 type Event struct {
 	Cursor       string `json:"cursor"` // cursor for the events after this one

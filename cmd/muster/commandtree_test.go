@@ -97,6 +97,7 @@ func TestUnknownCommandSuggestsItsPlace(t *testing.T) {
 	for line, want := range map[string]string{
 		"snapshot":                     "did you mean muster cluster snapshot?",
 		"snapshot save file -O acme":   "did you mean muster cluster snapshot save?",
+		"debug bundle file":            "did you mean muster cluster debug bundle?",
 		"package list":                 "did you mean muster inventory package list?",
 		"host provision web1 --wait":   "did you mean muster machine provision?",
 		"host restart web1 shop nginx": "did you mean muster host service restart?",

@@ -48,8 +48,8 @@ func TestScheduledSnapshots(t *testing.T) {
 		return os.IsNotExist(err1) && os.IsNotExist(err2)
 	})
 	poll.Until(t, "the status to show it", func() bool {
-		b := n.status(n.passwordFile()).Backup
-		return b != nil && b.Error == "" && strings.HasPrefix(b.File, dir) && b.Bytes > 0
+		b := n.status(n.passwordFile()).Backups
+		return len(b) == 1 && b[0].Error == "" && strings.HasPrefix(b[0].File, dir) && b[0].Bytes > 0
 	})
 	n.stop()
 	if _, err := os.Stat(left); !os.IsNotExist(err) {

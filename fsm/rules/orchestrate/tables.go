@@ -87,6 +87,7 @@ func tables() []state.TableDef {
 		internal(inClear, state.TableOptions[model.RequestMark]{}),
 		internal(inClear, state.TableOptions[model.DeferredCounter]{}),
 		internal(inClear, state.TableOptions[model.SiteRow]{}),
+		internal(inClear, state.TableOptions[model.BackupRow]{}),
 		internal(inClear, state.TableOptions[model.DeferredProgress]{}),
 		internal(inClear, state.TableOptions[model.Delivery]{}),
 		internal(inClear, state.TableOptions[model.WebhookHealth]{}),

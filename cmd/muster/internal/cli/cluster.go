@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -86,7 +87,7 @@ says so. Correct the clocks first. No data is lost, but a new epoch begins as af
 Windows, waivers and tokens that were created while the time was ahead keep their late end.`},
 			{use: "rotate-gossip-key", short: "Encrypt the gossip between nodes with a new key; the leader also does this every 30 days", route: "cluster.rotate", send: reports("replaced the gossip key")},
 			{use: "rotate-login-keys", short: "Sign logins with a new key; ends all sessions of all users", route: "loginkeys.rotate", send: reports("replaced the login keys: all users must log in again")},
-			clusterRecover(), clusterKeyCommand(), snapshotCommand(), debugCommand(),
+			clusterRecover(), clusterKeyCommand(), snapshotCommand(), debugCommand(), logLevelCommand(),
 		}}
 }
 
@@ -187,6 +188,9 @@ func (s *session) printStatus(doc json.RawMessage, st spec.ClusterStatus) error 
 			"SCHEMA", "schema", "VOTERS", "voters", "MAY LOSE", "failureTolerance", "BUS", "bus", "KEY", "key.id"))
 		if err != nil {
 			return err
+		}
+		for _, b := range st.Backups {
+			s.note("backup %s: %s, to %s", b.Target, cmp.Or(b.Time, "none yet"), b.Location)
 		}
 		for _, w := range st.Warnings {
 			s.note("warning: %s", oneLine(w))

@@ -239,6 +239,7 @@ func siteLines(lines map[string]string, file string) {
 		"loginkeys.rotate": "cluster rotate-login-keys", "cluster.show": "cluster status", "cluster.token": "cluster token create",
 		"cluster.tokens.list": "cluster token list", "cluster.tokens.delete": "cluster token revoke x", "cluster.transfer": "cluster transfer-leadership x",
 		"cluster.time.reset": "cluster reset-time", "cluster.rotate": "cluster rotate-gossip-key", "cluster.leave": "cluster leave", "cluster.remove": "cluster remove x", "cluster.snapshot.save": "cluster snapshot save " + file + ".snap",
+		"cluster.loglevel.list": "cluster log-level", "cluster.loglevel.set": "cluster log-level debug", "cluster.debug.bundle": "cluster debug bundle " + file + ".tar.gz",
 		"rollouts.list": "rollout list", "rollouts.show": "rollout show x", "rollouts.hosts.list": "rollout hosts x", "rollouts.pause": "rollout pause x",
 		"rollouts.output.show": "rollout output x", "rollouts.resume": "rollout resume x", "rollouts.cancel": "rollout cancel x", "rollouts.retry": "rollout retry x", "rollouts.revert": "rollout revert x",
 		"host.drift.adopt": "drift adopt e/h x --accept p", "host.drift.waive": "drift waive e/h x --for 1h --reason r",

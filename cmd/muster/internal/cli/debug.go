@@ -21,12 +21,15 @@ import (
 )
 
 func debugCommand() command {
-	return command{use: "debug", short: "The data directory of a stopped node: its log and its state", without: []string{"server"},
-		long: `Read the data directory of a stopped node, or a copy of one, without changing it. Secrets are not shown. For encrypted values,
+	return command{use: "debug", short: "Collect a debug bundle, or read the data directory of a stopped node",
+		long: `Collect a debug bundle from the running nodes, or read the data directory of a stopped node.
+
+log and state read that directory, or a copy of it, without changing it. Secrets are not shown. For encrypted values,
 the organization and the key are shown.`,
-		example: "  muster cluster debug log /var/lib/muster --from 1200\n  muster cluster debug state /var/lib/muster host",
+		example: "  muster cluster debug bundle bundle.tar.gz\n  muster cluster debug log /var/lib/muster --from 1200\n  muster cluster debug state /var/lib/muster host",
 		sub: []command{
-			{use: "log DATA", short: "Print the entries of the node's log", access: offline, run: debugLog,
+			bundleCommand(),
+			{use: "log DATA", short: "Print the entries of the node's log", access: offline, run: debugLog, without: []string{"server"},
 				long: `Print the entries of the node's log: who wrote which rows, and when. Values are not shown, only their size. A damaged
 entry is printed with its index, and the exit status is then 1. Entries that a snapshot replaced, as in a
 restore, are printed as absent. The last entries may never have been committed.`,
@@ -34,7 +37,7 @@ restore, are printed as absent. The last entries may never have been committed.`
 					f.Uint64("from", 0, "first index (default: where the log begins)")
 					f.Uint64("to", 0, "last index (default: where the log ends)")
 				}},
-			{use: "state DATA [TABLE [KEY]]", short: "Print the tables, the rows of one, or one row", access: offline, run: debugState,
+			{use: "state DATA [TABLE [KEY]]", short: "Print the tables, the rows of one, or one row", access: offline, run: debugState, without: []string{"server"},
 				long: `Print the node's tables, the rows of a table, or one row, from its newest snapshot and the log after it. Damaged
 snapshots are skipped, and the log is read up to the first damaged entry. Both are reported on standard error, and the
 exit status is then 1. The last entries may never have been committed.`},

@@ -32,7 +32,7 @@ func helpGroups() map[string][]helpGroup {
 		"muster cluster": {
 			{"Members", "status health token join leave remove transfer-leadership reset-time"},
 			{"Keys", "key rotate-gossip-key rotate-login-keys"},
-			{"Backup and repair", "snapshot recover debug"},
+			{"Backup and repair", "snapshot recover debug log-level"},
 		},
 		"muster machine": {
 			{"Look", "show fetch sensor console screen vnc alerts clear-alerts"},

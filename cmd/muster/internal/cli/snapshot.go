@@ -30,14 +30,15 @@ func snapshotCommand() command {
 	keys := func(help string) func(f *pflag.FlagSet) {
 		return func(f *pflag.FlagSet) { keyFileFlags(f, help) }
 	}
-	return command{use: "snapshot", short: "Snapshots of the whole cluster: save, restore and check them",
+	return command{use: "snapshot", short: "Snapshots of the whole cluster: save, restore and check them, or fetch them from S3",
 		long: `Save, restore and check snapshots of the whole cluster.
 
 A snapshot is a consistent copy of all data: organizations, hosts, settings, users, changes. Settings and other secrets in it
 are encrypted with the cluster key, which is in no snapshot: store a copy of the key separately (muster cluster key export).
 Names and hashes of passwords are not encrypted, so protect a snapshot like a password. save and restore call the node in --api,
 or the first in --server that responds, and need an administrator of the site. inspect and verify read a file, or a directory in
-DATA/cluster/raft/snapshots, and need no server.`,
+DATA/cluster/raft/snapshots, and need no server. Neither do list and fetch, which read the backups in S3. A backup is encrypted
+as a whole, so restore, inspect and verify need --key-file for it.`,
 		example: "  muster cluster snapshot save muster.snapshot\n  muster cluster snapshot verify muster.snapshot\n  muster cluster snapshot restore muster.snapshot",
 		sub: []command{
 			{use: "save FILE", short: "Write a snapshot of the running cluster to a file", run: saveSnapshot,
@@ -45,6 +46,7 @@ DATA/cluster/raft/snapshots, and need no server.`,
 The file is created with mode 0600 once it is complete and checked, and replaces an existing one. FILE may also be a link, a pipe or a device, or - for the standard output.
 
 It contains secrets: protect it like a password.`},
+			listBackupsCommand(), fetchBackupCommand(),
 			{use: "restore FILE", short: "Replace the state of the running cluster by that of a snapshot", run: restoreSnapshot,
 				flags: func(f *pflag.FlagSet) {
 					f.Bool("yes", false, "do not ask")
@@ -58,7 +60,7 @@ cluster in which it was saved: for another cluster, give the key with --key-file
 A new epoch begins, so older cursors and ETags are invalid. Rollouts that were open in the snapshot are paused and listed,
 since they may have been cancelled or reverted after it: resume, cancel or revert each. Users and passwords are those of the
 snapshot. The file is checked before anything changes, here and by the node.`},
-			{use: "inspect FILE", short: "Show the content of a snapshot", access: offline, run: func(s *session) error { return inspectSnapshot(s, true) },
+			{use: "inspect FILE", short: "Show the content of a snapshot", access: offline, flags: keys(", for a backup from S3"), run: func(s *session) error { return inspectSnapshot(s, true) },
 				long: `Show the content of a snapshot: rows in each table, index, term, epoch, schema, time and size. For a damaged snapshot, show
 what could be read, and where the damage is. The exit status is then 1.`},
 			{use: "verify FILE", short: "Read a whole snapshot and check its checksums", access: offline, flags: keys(" that is to open it"), run: func(s *session) error { return inspectSnapshot(s, false) },
@@ -89,7 +91,11 @@ func saveSnapshot(s *session) error {
 }
 
 func restoreSnapshot(s *session) error {
-	sum, err := summarize(s.args[0], nil)
+	ring, err := s.keyFile(s.text("key-file"))
+	if err != nil {
+		return err
+	}
+	sum, _, err := readSnapshot(s.args[0], ring) // the cluster may have keys that the file lacks
 	if err != nil {
 		return err
 	}
@@ -105,17 +111,13 @@ func restoreSnapshot(s *session) error {
 	if err := s.confirm(name, fmt.Sprintf("This replaces everything in the cluster %s (%s) by its state of %s.", name, strings.Join(members, ", "), sum.Time.Format(time.RFC3339))); err != nil {
 		return err
 	}
-	ring, err := s.keyFile(s.text("key-file"))
-	if err != nil {
-		return err
-	}
 	op := client.Op{Name: "cluster.snapshot.restore", Query: url.Values{"cluster": {st.Cluster}}}
 	var keys []byte
 	if ring != nil {
 		keys = ring.Text()
 		op.Query.Set("keys", strconv.Itoa(len(keys)))
 	}
-	f, _, err := openSnapshot(s.args[0])
+	f, _, err := openSnapshot(s.args[0], ring)
 	if err != nil {
 		return err
 	}
@@ -165,8 +167,9 @@ type summary struct {
 	Damage        string                     `json:"damage,omitempty"`
 }
 
-// openSnapshot opens a snapshot: a file, or a folder of Raft with one.
-func openSnapshot(path string) (f *os.File, isFolder bool, err error) {
+// openSnapshot opens a snapshot: a file, a folder of Raft with one, or a backup that keys decrypt.
+func openSnapshot(path string, keys *seal.Keyring) (_ io.ReadCloser, isFolder bool, err error) {
+	var f *os.File
 	info, err := os.Stat(path)
 	if err == nil && info.IsDir() {
 		isFolder, path = true, filepath.Join(path, "state.bin")
@@ -180,14 +183,32 @@ func openSnapshot(path string) (f *os.File, isFolder bool, err error) {
 	if err != nil {
 		return nil, false, usageError(fmt.Errorf("reading the snapshot: %w", err))
 	}
-	return f, isFolder, nil
+	r, err := decryptBackup(f, keys)
+	if err != nil {
+		return nil, false, errors.Join(err, f.Close())
+	}
+	return struct {
+		io.Reader
+		io.Closer
+	}{r, f}, isFolder, nil
 }
 
-// summarize reads a whole snapshot. For a damaged one, it returns what could be read, and an error.
+// summarize is readSnapshot, and also checks that keys, unless nil, decrypt the secrets.
 func summarize(path string, keys *seal.Keyring) (*summary, error) {
-	f, isFolder, err := openSnapshot(path)
+	sum, sealed, err := readSnapshot(path, keys)
+	if err == nil && keys != nil {
+		if err := cluster.TryKeys(sealed, keys); err != nil {
+			return sum, fmt.Errorf("%s: the key file does not decrypt it: %w", path, err)
+		}
+	}
+	return sum, err
+}
+
+// readSnapshot reads a whole snapshot. For a damaged one, it returns what could be read, and an error.
+func readSnapshot(path string, keys *seal.Keyring) (*summary, []*state.DataKeys, error) {
+	f, isFolder, err := openSnapshot(path, keys)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	defer f.Close() //nolint:errcheck // read only
 	var sealed []*state.DataKeys
@@ -207,14 +228,9 @@ func summarize(path string, keys *seal.Keyring) (*summary, error) {
 	}
 	if err != nil {
 		sum.Damage = err.Error()
-		return sum, fmt.Errorf("%s: %w", path, err)
+		return sum, nil, fmt.Errorf("%s: %w", path, err)
 	}
-	if keys != nil {
-		if err := cluster.TryKeys(sealed, keys); err != nil {
-			return sum, fmt.Errorf("%s: the key file does not decrypt it: %w", path, err)
-		}
-	}
-	return sum, nil
+	return sum, sealed, nil
 }
 
 func inspectSnapshot(s *session, tables bool) error {

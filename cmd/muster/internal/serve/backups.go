@@ -1,6 +1,7 @@
 package serve
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -35,6 +36,7 @@ type backups struct {
 	space func(dir string) (free, total int64, err error)
 	log   *slog.Logger
 	last  atomic.Pointer[spec.Backup]
+	local func() *state.View // returns this node's state, which has the result of backups to S3
 }
 
 // snapshotSaver writes snapshots of the cluster.
@@ -43,9 +45,15 @@ type snapshotSaver interface {
 }
 
 func newBackups(cfg config, n *cluster.Node, log *slog.Logger) *backups {
-	b := &backups{dir: cfg.SnapshotDir, every: cfg.SnapshotEvery, keep: cfg.SnapshotKeep, age: cfg.SnapshotAge, name: n.Name(), node: n, space: storage.DiskSpace, log: log}
+	b := &backups{dir: cfg.SnapshotDir, every: cfg.SnapshotEvery, keep: cfg.SnapshotKeep, age: cfg.SnapshotAge, name: n.Name(), node: n, space: storage.DiskSpace, log: log, local: n.Local}
 	if b.dir == "" {
 		b.dir = filepath.Join(cfg.Data, "snapshots")
+	}
+	if old := b.list(); len(old) > 0 {
+		newest := old[len(old)-1]
+		if st, err := os.Stat(newest.path); err == nil {
+			b.last.Store(&spec.Backup{File: newest.path, Time: model.FormatTime(newest.at), Bytes: uint64(st.Size())})
+		}
 	}
 	return b
 }
@@ -247,10 +255,30 @@ func (b *backups) prune(now time.Time) error {
 	return nil
 }
 
-// backup returns the status of scheduled snapshots, nil before the first.
-func (m *server) backup() *spec.Backup {
-	if b := m.backups.Load(); b != nil {
-		return b.last.Load()
+// backupTargets returns the state of each target of scheduled snapshots that is configured, also before the first one.
+func (m *server) backupTargets() (all []spec.Backup) {
+	b := m.backups.Load()
+	if b == nil {
+		return nil
 	}
-	return nil
+	if b.every > 0 {
+		local := *cmp.Or(b.last.Load(), &spec.Backup{})
+		local.Target, local.Location, local.EverySeconds = "local", b.dir, b.every.Seconds()
+		all = append(all, local)
+	}
+	if m.cfg.Backup.URL != "" {
+		all = append(all, m.cfg.Backup.status(b.local()))
+	}
+	return all
+}
+
+// warnings returns what an administrator should look after on this node.
+func (m *server) warnings() []string {
+	all := m.pair.warnings()
+	if b := m.backups.Load(); b != nil {
+		if last := b.last.Load(); last != nil && last.Error != "" {
+			all = append(all, "scheduled snapshots: "+last.Error)
+		}
+	}
+	return all
 }

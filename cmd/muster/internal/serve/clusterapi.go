@@ -47,13 +47,14 @@ func (c clusterAPI) Status(ctx context.Context) (spec.ClusterStatus, error) {
 	}
 	out := spec.ClusterStatus{
 		Node: st.Name, Cluster: st.ClusterID, Leader: st.Leader, Term: st.Term, Epoch: st.Epoch, Schema: st.Schema,
-		Voters: st.Voters, Healthy: st.Healthy, Tolerance: st.FailureTolerance, Bus: bus, Backup: c.m.backup(),
+		Voters: st.Voters, Healthy: st.Healthy, Tolerance: st.FailureTolerance, Bus: bus, Backups: c.m.backupTargets(),
 		Warnings: st.Problems, TimeAhead: st.TimeAhead.Milliseconds(), Elections: st.Elections, Unheard: len(agents.OutOfSync(c.n.Local())),
 	}
 	out.Key = spec.ClusterKey{ID: st.Key.Active, Next: st.Key.Next, Rotating: st.Key.Rotating, Keys: st.Key.Keys, Behind: st.Key.Behind, Resealing: st.Key.Resealed}
 	brokers := agents.BrokerProblems(c.n.Local())
 	out.Warnings = append(out.Warnings, brokers...)
 	out.Healthy = out.Healthy && len(brokers) == 0
+	out.Warnings = append(out.Warnings, c.m.cfg.Backup.warnings(c.n.Local(), time.Now())...)
 	if w := electionWarning(st, c.m.cfg.RaftMultiplier); w != "" {
 		out.Warnings = append(out.Warnings, w)
 	}

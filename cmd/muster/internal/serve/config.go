@@ -34,6 +34,7 @@ type config struct {
 	SnapshotEvery, SnapshotAge     time.Duration
 	SnapshotKeep                   int
 	SnapshotDir                    string
+	Backup                         s3Config
 	CertificateLife, GossipKeyLife time.Duration // the leader's values apply, so all nodes should have the same; likewise those of changes and logs
 
 	Drain             time.Duration
@@ -64,10 +65,13 @@ type config struct {
 	PlatformAllow, DriverDir string
 	PXE                      pxeConfig
 
-	version string       // of this program
-	scratch string       // of muster dev: the directory for agents on this machine
-	drivers *drivers.Set // nil: those of an ordinary server
-	joining func()       // called when the ports are open and the node begins to wait for others; may be nil
+	version string          // of this program
+	scratch string          // of muster dev: the directory for agents on this machine
+	drivers *drivers.Set    // nil: those of an ordinary server
+	logs    *nodeLog        // nil: the log is not kept, and its level is fixed
+	secrets secretFiles     // set by openServer
+	hangups <-chan struct{} // receives at SIGHUP; may be nil
+	joining func()          // called when the ports are open and the node begins to wait for others; may be nil
 }
 
 // oidc configures the OpenID provider.
@@ -108,11 +112,12 @@ func (c *config) define(s *settings) {
 	s.StringVar(&c.SnapshotDir, "snapshot-dir", "", "directory of the snapshots, which contain secrets (default: snapshots in the data directory)")
 	s.duration(&c.CertificateLife, "certificate-life", 365*day, day, 5*365*day, "how long a node's certificate is valid; it is renewed when a third is left, and a node that was away until its end must join again (24h to 43800h)")
 	s.duration(&c.GossipKeyLife, "gossip-key-life", 30*day, time.Hour, 365*day, "how long a gossip key is used before it is replaced (1h to 8760h)")
-	s.StringVar(&c.LogLevel, "log-level", "info", "debug, info, warn or error")
+	s.StringVar(&c.LogLevel, "log-level", "info", "debug, info, warn or error; SIGHUP reads it again from the configuration file")
 	s.StringVar(&c.Pprof, "pprof", "", "serve pprof profiles without a login at this loopback address, such as 127.0.0.1:6060")
 	c.defineWeb(s)
 	c.defineDuties(s)
 	c.PXE.define(s)
+	c.Backup.define(s)
 	s.check(c.checkNode)
 	s.check(c.checkWeb)
 	s.check(c.checkLogin)
@@ -259,7 +264,7 @@ func (c *config) checkLogin() error {
 		}
 		return errors.Join(errs...)
 	}
-	if _, err := c.OIDC.provider(""); err != nil {
+	if _, err := c.OIDC.provider(nil); err != nil {
 		wrong("--oidc-issuer: %w", err)
 	}
 	if c.PublicURL == "" {

@@ -77,18 +77,18 @@ no-such- fail.`,
 			if nodes != 1 && nodes != 3 {
 				return usagef("--nodes %d: give 1 or 3", nodes)
 			}
-			log, logLevel, flush, err := newLogger(cmd.ErrOrStderr(), level)
+			logs, err := newNodeLog(cmd.ErrOrStderr(), level)
 			if err != nil {
 				return &usageError{err}
 			}
-			defer flush()
+			defer logs.close()
 			ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGHUP) // its terminal was closed
 			defer stop()
 			dir, err := filepath.Abs(data)
 			if err != nil {
 				return err
 			}
-			d := &dev{version: version, dir: dir, log: log, level: logLevel, out: cmd.OutOrStdout(), simulate: simulate, packages: packages, uiDir: uiDir}
+			d := &dev{version: version, dir: dir, log: logs.log, logs: logs, out: cmd.OutOrStdout(), simulate: simulate, packages: packages, uiDir: uiDir}
 			return d.run(ctx, nodes, httpAddr)
 		},
 	}
@@ -107,7 +107,7 @@ type dev struct {
 	version string
 	dir     string
 	log     *slog.Logger
-	level   *slog.LevelVar
+	logs    *nodeLog
 	out     io.Writer
 	members []*server
 
@@ -138,7 +138,7 @@ func (d *dev) run(ctx context.Context, nodes int, httpAddr string) (err error) {
 		if ctx.Err() != nil {
 			err = nil // stopped by the user, possibly before all nodes were ready
 		}
-		d.level.Set(max(d.level.Level(), slog.LevelError)) // members that leave are expected now
+		d.logs.level.Set(max(d.logs.level.Level(), slog.LevelError)) // members that leave are expected now
 		if d.machines != nil {
 			d.machines.Close()
 		}
@@ -300,6 +300,7 @@ func (d *dev) open(ctx context.Context, cfgs []config) error {
 }
 
 func (d *dev) openOne(ctx context.Context, cfg config) error {
+	cfg.logs = d.logs
 	m, err := openServer(ctx, cfg, d.log.With("node", cfg.Name))
 	if err != nil {
 		return fmt.Errorf("%s: %w", cfg.Name, err)

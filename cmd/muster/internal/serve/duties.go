@@ -80,6 +80,7 @@ func (d *duties) list() []cluster.NamedDuty {
 		{Name: "host states", Run: d.reportHostStates},
 		{Name: "logs", Run: d.compactLogs},
 		{Name: "changes", Run: d.cleanChanges},
+		{Name: "backups", Run: d.onNode(d.uploadBackups)},
 		{Name: "webhooks", Run: d.webhooks},
 	}
 }
@@ -294,12 +295,16 @@ const (
 // hubs returns the brokers that dispatch connects to: the embedded hub of each member, over the cluster port, or the external broker.
 func (d *duties) hubs(n *cluster.Node) (func() []dispatch.Hub, error) {
 	if d.cfg.Bus != "" {
-		broker, err := d.cfg.brokerURL()
+		at, err := url.Parse(d.cfg.Bus)
 		if err != nil {
-			return nil, err
+			return nil, errors.New("--bus is not an address") // the parser's error could contain a password
 		}
-		at, _ := url.Parse(d.cfg.Bus) // brokerURL has parsed it
-		h := []dispatch.Hub{{Name: "broker", Title: "the broker " + at.Host, Remedy: "see that it runs, and check --bus, its password and the network", Config: bus.Config{URLs: []string{broker}, MinBackoff: hubRetryFirst, MaxBackoff: hubRetryMost}}}
+		h := []dispatch.Hub{{Name: "broker", Title: "the broker " + at.Host, Remedy: "see that it runs, and check --bus, its password and the network", Config: bus.Config{URLs: []string{d.cfg.Bus}, MinBackoff: hubRetryFirst, MaxBackoff: hubRetryMost}}}
+		if password := d.cfg.secrets.bus; password != nil {
+			h[0].Config.Login = func(context.Context) (string, string, error) {
+				return at.User.Username(), strings.TrimSpace(password.get()), nil
+			}
+		}
 		return func() []dispatch.Hub { return h }, nil
 	}
 	return func() []dispatch.Hub {
@@ -313,23 +318,6 @@ func (d *duties) hubs(n *cluster.Node) (func() []dispatch.Hub, error) {
 		}
 		return hs
 	}, nil
-}
-
-// brokerURL returns --bus with the password from --bus-password-file.
-func (c config) brokerURL() (string, error) {
-	u, err := url.Parse(c.Bus)
-	if err != nil {
-		return "", errors.New("--bus is not an address") // the parser's error could contain a password
-	}
-	if c.BusPassword == "" {
-		return c.Bus, nil
-	}
-	pw, err := os.ReadFile(c.BusPassword)
-	if err != nil {
-		return "", fmt.Errorf("read the broker's password: %w", err)
-	}
-	u.User = url.UserPassword(u.User.Username(), strings.TrimSpace(string(pw)))
-	return u.String(), nil
 }
 
 // agentKeys finds the public keys of agents and tokens for the authentication on the bus. It reads this node's state, and asks the leader

@@ -22,13 +22,7 @@ func (c config) login() (api.Login, error) {
 	proxies, err := auth.ParseProxies(strings.Split(c.TrustedProxies, ","))
 	login := api.Login{Proxies: proxies, Register: c.OpenRegistration, PublicURL: strings.TrimRight(c.PublicURL, "/"), TLS: c.HTTPCert != ""}
 	if err == nil && c.OIDC.Issuer != "" {
-		secret := ""
-		if c.OIDC.SecretFile != "" {
-			secret, err = readSecret(c.OIDC.SecretFile)
-		}
-		if err == nil {
-			login.OIDC, err = c.OIDC.provider(secret)
-		}
+		login.OIDC, err = c.OIDC.provider(c.secrets.oidc.get)
 		login.OIDCRegister = c.OIDC.Register
 		if issuer, err := url.Parse(c.OIDC.Issuer); err == nil {
 			login.OIDCName = issuer.Hostname()
@@ -41,7 +35,7 @@ func (c config) login() (api.Login, error) {
 	return login, err
 }
 
-func (o oidc) provider(secret string) (*auth.Provider, error) {
+func (o oidc) provider(secret func() string) (*auth.Provider, error) {
 	return auth.NewProvider(auth.ProviderConfig{Issuer: o.Issuer, ClientID: o.ClientID, ClientSecret: secret, Scopes: append([]string{}, list(o.Scopes)...)})
 }
 
@@ -51,11 +45,7 @@ func (c config) mail() (*mailServer, error) {
 	if err != nil {
 		return nil, errors.New("--smtp is not an address") // the parser's error could contain a password
 	}
-	m := &mailServer{addr: u.Host, user: u.User.Username(), from: c.SMTPFrom, secure: u.Scheme == "smtps"}
-	if c.SMTPPasswordFile != "" {
-		m.password, err = readSecret(c.SMTPPasswordFile)
-	}
-	return m, err
+	return &mailServer{addr: u.Host, user: u.User.Username(), password: c.secrets.smtp.get, from: c.SMTPFrom, secure: u.Scheme == "smtps"}, nil
 }
 
 // readSecret reads a secret from a file, without trailing newlines.

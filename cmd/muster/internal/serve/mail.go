@@ -15,9 +15,10 @@ import (
 
 // mailServer sends mails by SMTP, with TLS from the start or by STARTTLS if the server offers it. It is safe for concurrent use.
 type mailServer struct {
-	addr, user, password, from string
-	secure                     bool        // TLS from the start (RFC 8314)
-	tls                        *tls.Config // nil: the system's certificate authorities
+	addr, user, from string
+	password         func() string // returns the current one
+	secure           bool          // TLS from the start (RFC 8314)
+	tls              *tls.Config   // nil: the system's certificate authorities
 }
 
 // mailTimeout bounds the sending of one mail.
@@ -73,7 +74,7 @@ func (m *mailServer) client(ctx context.Context) (*mail.Client, error) {
 		}),
 	}
 	if m.user != "" {
-		options = append(options, mail.WithSMTPAuthCustom(&mailLogin{host: host, user: m.user, password: m.password}))
+		options = append(options, mail.WithSMTPAuthCustom(&mailLogin{host: host, user: m.user, password: m.password()}))
 	}
 	return mail.NewClient(host, options...)
 }

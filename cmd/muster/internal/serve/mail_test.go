@@ -168,7 +168,7 @@ func TestMail(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			c.server.login = "muster/word"
 			p, trust := newFakeSMTP(t, c.server)
-			m := &mailServer{addr: p.ln.Addr().String(), user: "muster", password: c.password, from: "m@example.org", secure: c.server.direct, tls: trust}
+			m := &mailServer{addr: p.ln.Addr().String(), user: "muster", password: func() string { return c.password }, from: "m@example.org", secure: c.server.direct, tls: trust}
 			err := m.Send(t.Context(), "anna@example.org", "Hello", "text")
 			if c.want == "" && err != nil || c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want)) {
 				t.Errorf("%v, want %q", err, c.want)
@@ -190,7 +190,7 @@ func TestMail(t *testing.T) {
 // Neither PLAIN nor LOGIN sends the password without TLS or to a server with an invalid certificate.
 func TestMailNeverSendsThePasswordInClear(t *testing.T) {
 	p, _ := newFakeSMTP(t, fakeSMTP{auth: "LOGIN", direct: true, login: "muster/word"})
-	m := &mailServer{addr: p.ln.Addr().String(), user: "muster", password: "word", from: "m@example.org", secure: true}
+	m := &mailServer{addr: p.ln.Addr().String(), user: "muster", password: func() string { return "word" }, from: "m@example.org", secure: true}
 	if err := m.Send(t.Context(), "anna@example.org", "Hello", "text"); err == nil || !strings.Contains(err.Error(), "certificate") {
 		t.Errorf("an invalid certificate: %v", err)
 	}

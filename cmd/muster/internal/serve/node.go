@@ -57,6 +57,9 @@ type core struct {
 
 // openServer opens the ports and the node, and serves. The node is a member when it returns, but may not be ready yet.
 func openServer(ctx context.Context, cfg config, log *slog.Logger) (_ *server, err error) {
+	if cfg.secrets, err = cfg.openSecretFiles(log); err != nil {
+		return nil, err
+	}
 	m := &server{cfg: cfg, log: log, done: make(chan error, 1)}
 	m.run, m.stop = context.WithCancel(context.WithoutCancel(ctx))
 	defer func() {
@@ -96,6 +99,7 @@ func openServer(ctx context.Context, cfg config, log *slog.Logger) (_ *server, e
 	}
 	m.handler.Store(notReady())
 	m.serveHTTP()
+	go m.reloadFiles()
 	if cfg.Join != "" && cfg.joining != nil {
 		cfg.joining()
 	}
@@ -254,7 +258,7 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 		GossipAddr: m.cfg.Gossip, GossipAdvertise: m.cfg.advertised(m.cfg.Gossip), APIAddr: m.cfg.advertised(m.httpLn.Addr().String()),
 		Version: m.cfg.version, Tables: orchestrate.Tables(), Bootstrap: boot, Duties: duties.list(), HandleQuery: duties.answer, Log: m.log.With("part", "cluster"), RaftStore: m.cfg.RaftStore,
 		Autopilot: autopilot, Timing: cluster.Timing{Multiplier: m.cfg.RaftMultiplier}, CertLife: m.cfg.CertificateLife, GossipKeyLife: m.cfg.GossipKeyLife, Detail: func() string { return busState(hubs.Load(), m.cfg.Bus) },
-		Warnings: m.pair.warnings, APICertExpires: m.pair.expires,
+		Warnings: m.warnings, APICertExpires: m.pair.expires, HandleMemberQuery: m.answerMember,
 	})
 	if err != nil {
 		return nil, err

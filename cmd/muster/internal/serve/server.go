@@ -5,18 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"os"
-	"os/signal"
-	"syscall"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/term"
 
 	"github.com/muster-hq/muster/drivers"
 	"github.com/muster-hq/muster/internal/heap"
-	"github.com/muster-hq/muster/internal/loglines"
 	"github.com/muster-hq/muster/internal/sdnotify"
 )
 
@@ -55,7 +50,9 @@ cluster addresses of all:
 The secret only admits nodes. To replace it, write another into the file on all nodes.
 
 Every flag is also a key of the YAML file given with --config, and an environment variable: --bus-listen is
-bus-listen and MUSTER_BUS_LISTEN. Flags win over the environment, that over the file.`,
+bus-listen and MUSTER_BUS_LISTEN. Flags win over the environment, that over the file.
+
+SIGHUP reads the log level from that file again, and the files with passwords and certificates.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if file == "" {
 				file = os.Getenv("MUSTER_CONFIG")
@@ -66,36 +63,22 @@ bus-listen and MUSTER_BUS_LISTEN. Flags win over the environment, that over the 
 			if err := cfg.loadPrograms(cmd.Context()); err != nil {
 				return err
 			}
-			log, _, flush, err := newLogger(cmd.ErrOrStderr(), cfg.LogLevel)
+			logs, err := newNodeLog(cmd.ErrOrStderr(), cfg.LogLevel)
 			if err != nil {
 				return &usageError{err}
 			}
-			defer flush()
-			defer ignoreHangups(log.With("node", cfg.Name))()
-			return runServer(cmd.Context(), cfg, log.With("node", cfg.Name))
+			defer logs.close()
+			logs.log = logs.log.With("node", cfg.Name)
+			hangups, stop := watchHangups(logs, func() (string, error) { return all.reread(file, "log-level") })
+			defer stop()
+			cfg.logs, cfg.hangups = logs, hangups
+			return runServer(cmd.Context(), cfg, logs.log)
 		},
 	}
 	all.FlagSet = cmd.Flags()
 	cfg.define(all)
 	cmd.Flags().StringVar(&file, "config", "", "YAML file with any of these settings")
 	return cmd
-}
-
-// ignoreHangups keeps SIGHUP from ending the process until stop is called. Tools send it to have files read again.
-func ignoreHangups(log *slog.Logger) (stop func()) {
-	hangups, done := make(chan os.Signal, 1), make(chan struct{})
-	signal.Notify(hangups, syscall.SIGHUP)
-	go func() {
-		defer close(done)
-		for range hangups {
-			log.Warn("SIGHUP has no effect: the API's certificate and the join secret are read again when they change; restart the node for other settings")
-		}
-	}()
-	return func() {
-		signal.Stop(hangups)
-		close(hangups)
-		<-done
-	}
 }
 
 // runServer runs a node until ctx is cancelled or it fails.
@@ -140,19 +123,4 @@ func runServer(ctx context.Context, cfg config, log *slog.Logger) error {
 		}
 	}
 	return errors.Join(err, m.shutdown())
-}
-
-// newLogger logs text to a terminal, else JSON. JSON lines are buffered: call flush at the end.
-func newLogger(w io.Writer, level string) (log *slog.Logger, l *slog.LevelVar, flush func(), err error) {
-	l = new(slog.LevelVar)
-	if err := l.UnmarshalText([]byte(level)); err != nil {
-		return nil, nil, nil, fmt.Errorf("--log-level %q: give debug, info, warn or error", level)
-	}
-	opts := &slog.HandlerOptions{Level: l}
-	if f, ok := w.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
-		return slog.New(slog.NewTextHandler(w, opts)), l, func() {}, nil
-	}
-	lines := loglines.New(w)
-	// There is nowhere left to report an error of the log itself.
-	return slog.New(lines.Handler(slog.NewJSONHandler(lines, opts))), l, func() { _ = lines.Flush() }, nil
 }

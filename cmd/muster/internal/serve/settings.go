@@ -88,7 +88,7 @@ func (s *settings) load(file string) error {
 			delete(values, f.Name)
 			return
 		}
-		variable := "MUSTER_" + strings.ToUpper(strings.ReplaceAll(f.Name, "-", "_"))
+		variable := variableOf(f.Name)
 		from := "configuration " + file
 		node, ok := values[f.Name]
 		delete(values, f.Name)
@@ -112,6 +112,23 @@ func (s *settings) load(file string) error {
 		return errors.Join(errs...)
 	}
 	return s.validate()
+}
+
+func variableOf(name string) string {
+	return "MUSTER_" + strings.ToUpper(strings.ReplaceAll(name, "-", "_"))
+}
+
+// reread returns the value that load would give a setting now. It changes nothing.
+func (s *settings) reread(file, name string) (string, error) {
+	f := s.Lookup(name)
+	if _, set := os.LookupEnv(variableOf(name)); set || f.Changed {
+		return f.Value.String(), nil
+	}
+	values, err := readSettings(file)
+	if node, ok := values[name]; ok {
+		return node.Value, nil
+	}
+	return f.DefValue, err
 }
 
 // validate runs all checks.

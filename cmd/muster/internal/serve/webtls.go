@@ -69,11 +69,28 @@ func (p *certPair) certificate(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 	if p.now().Sub(p.checked) < certCheckEvery {
 		return p.pair, nil
 	}
+	p.check()
+	return p.pair, nil
+}
+
+// reload checks the files now, and logs again why they are not used. p may be nil.
+func (p *certPair) reload() {
+	if p == nil {
+		return
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.refusal = ""
+	p.check()
+}
+
+// check uses the files if they have changed and are valid. The caller holds the lock.
+func (p *certPair) check() {
 	p.checked = p.now()
 	pair, digest, err := p.read()
 	if digest == p.digest {
 		p.refusal = ""
-		return p.pair, nil
+		return
 	}
 	if err == nil && checkValidity(p.pair, p.checked) == nil {
 		err = checkValidity(pair, p.checked)
@@ -83,14 +100,13 @@ func (p *certPair) certificate(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 			p.log.Error("the new certificate of the REST API is invalid; the previous one stays in use", "error", err)
 		}
 		p.refusal = err.Error()
-		return p.pair, nil
+		return
 	}
 	p.pair, p.digest, p.refusal = pair, digest, ""
 	p.log.Info("reloaded the certificate of the REST API", "subject", pair.Leaf.Subject.String(), "ends", pair.Leaf.NotAfter)
 	if err := checkValidity(pair, p.checked); err != nil {
 		p.log.Warn("clients refuse the new certificate of the REST API, like the previous one", "error", err)
 	}
-	return p.pair, nil
 }
 
 // chainOf returns the certificates of a pair that can be parsed, the server's first.

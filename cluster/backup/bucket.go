@@ -1,0 +1,250 @@
+// Package backup keeps encrypted snapshots of a cluster in a bucket of S3. See ../DESIGN.md.
+package backup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/minio/minio-go/v7"
+	"github.com/minio/minio-go/v7/pkg/credentials"
+	"github.com/minio/minio-go/v7/pkg/s3utils"
+
+	"github.com/muster-hq/muster/fsm/seal"
+)
+
+// Location is a bucket, and a directory in it.
+type Location struct {
+	scheme, host, bucket string
+	prefix               string // "" or ends with a slash
+}
+
+// ParseLocation parses https://HOST/BUCKET/PREFIX. Its errors do not quote the text, which may contain a password.
+func ParseLocation(text string) (Location, error) {
+	const form = "give the endpoint, the bucket and an optional prefix, like https://s3.eu-west-1.amazonaws.com/BUCKET/muster"
+	u, err := url.Parse(text)
+	if err == nil && u.User != nil {
+		return Location{}, errors.New("it contains credentials: give them in a file, by --backup-credentials-file")
+	}
+	if err != nil || u.Scheme != "https" && u.Scheme != "http" || u.Hostname() == "" || u.RawQuery != "" || u.Fragment != "" {
+		return Location{}, errors.New(form)
+	}
+	l := Location{scheme: u.Scheme, host: u.Host}
+	l.bucket, l.prefix, _ = strings.Cut(strings.Trim(u.Path, "/"), "/")
+	if err := s3utils.CheckValidBucketName(l.bucket); err != nil {
+		return Location{}, fmt.Errorf("%s: %s", strings.ToLower(err.Error()), form)
+	}
+	if l.prefix == "" {
+		return l, nil
+	}
+	if !regexp.MustCompile(`^(\w[\w.=-]*/)+$`).MatchString(l.prefix + "/") {
+		return Location{}, errors.New("a prefix has letters, digits and _ . = - between single slashes")
+	}
+	l.prefix += "/"
+	return l, nil
+}
+
+// String returns the URL, which ends with a slash.
+func (l Location) String() string { return l.scheme + "://" + l.host + "/" + l.bucket + "/" + l.prefix }
+
+// Credentials sign requests.
+type Credentials struct{ id, secret, session string }
+
+// ParseCredentials reads a file in the format of ~/.aws/credentials with one profile. Its errors quote nothing of the text.
+func ParseCredentials(text string) (Credentials, error) {
+	var c Credentials
+	fields := map[string]*string{"aws_access_key_id": &c.id, "aws_secret_access_key": &c.secret, "aws_session_token": &c.session}
+	for line := range strings.Lines(text) {
+		name, value, _ := strings.Cut(line, "=")
+		field := fields[strings.ToLower(strings.TrimSpace(name))]
+		if field == nil {
+			continue
+		}
+		if *field != "" {
+			return Credentials{}, errors.New("it has several profiles: keep only the one for backups")
+		}
+		*field = strings.TrimSpace(value)
+	}
+	if c.id == "" || c.secret == "" {
+		return Credentials{}, errors.New("it must have the lines aws_access_key_id = ID and aws_secret_access_key = SECRET")
+	}
+	return c, nil
+}
+
+// Object is a backup in a bucket. Its name contains all fields but the size.
+type Object struct {
+	Name    string    `json:"name"`
+	Cluster string    `json:"cluster"` // the beginning of its id
+	Time    time.Time `json:"time"`
+	Key     string    `json:"key"` // id of the cluster key that encrypts it
+	Bytes   int64     `json:"bytes"`
+}
+
+const (
+	namePrefix = "muster-"
+	nameSuffix = ".snapshot.age"
+	nameTime   = "20060102T150405.000Z"
+)
+
+func newObject(cluster string, at time.Time, key string) Object {
+	o := Object{Cluster: cluster[:min(8, len(cluster))], Time: at.UTC().Truncate(time.Millisecond), Key: key}
+	o.Name = namePrefix + o.Time.Format(nameTime) + "-" + o.Cluster + "-" + o.Key + nameSuffix
+	return o
+}
+
+// parseName returns false for a name that newObject does not make.
+func parseName(name string) (Object, bool) {
+	parts := strings.Split(strings.TrimSuffix(name, nameSuffix), "-")
+	if len(parts) != 4 {
+		return Object{}, false
+	}
+	at, err := time.Parse(nameTime, parts[1])
+	o := newObject(parts[2], at, parts[3])
+	return o, err == nil && o.Name == name && strings.Trim(o.Cluster+o.Key, "0123456789abcdefABCDEF") == ""
+}
+
+// Bucket reads and writes the backups at a Location.
+type Bucket struct {
+	at        Location
+	client    *minio.Client
+	transport *http.Transport
+}
+
+// Open returns the bucket without connecting to it. With the region "", the server is asked for it.
+func Open(at Location, region string, c Credentials) (*Bucket, error) {
+	transport, err := minio.DefaultTransport(at.scheme == "https")
+	if err != nil {
+		return nil, fmt.Errorf("open %s: %w", at, err)
+	}
+	client, err := minio.New(at.host, &minio.Options{
+		Creds: credentials.NewStaticV4(c.id, c.secret, c.session), Secure: at.scheme == "https", Region: region, Transport: transport, MaxRetries: 3,
+	})
+	if err != nil {
+		return nil, fmt.Errorf("open %s: %w", at, err)
+	}
+	return &Bucket{at: at, client: client, transport: transport}, nil
+}
+
+// Close closes idle connections.
+func (b *Bucket) Close() { b.transport.CloseIdleConnections() }
+
+// partSize is the memory that an upload takes. S3 allows 10,000 parts, so a backup can have 78 GiB.
+const partSize = 8 << 20
+
+// Upload encrypts what save writes, and stores it as a backup of a cluster. If anything fails, no object is created.
+func (b *Bucket) Upload(ctx context.Context, cluster string, at time.Time, key *seal.Key, save func(io.Writer) error) (Object, error) {
+	o := newObject(cluster, at, key.ID())
+	r, w := io.Pipe()
+	saved := make(chan struct{})
+	go func() {
+		defer close(saved)
+		w.CloseWithError(encrypt(w, key, save))
+	}()
+	info, err := b.client.PutObject(ctx, b.at.bucket, b.at.prefix+o.Name, r, -1, minio.PutObjectOptions{PartSize: partSize, SendContentMd5: true})
+	r.Close()
+	<-saved
+	if err != nil {
+		return Object{}, fmt.Errorf("upload to %s: %w", b.at, explain(err))
+	}
+	o.Bytes = info.Size
+	return o, nil
+}
+
+// encrypt never returns io.EOF or io.ErrUnexpectedEOF, which the upload would take for the end of the backup.
+func encrypt(w io.Writer, key *seal.Key, save func(io.Writer) error) error {
+	clear, err := key.EncryptBackup(w)
+	if err == nil {
+		err = save(clear)
+	}
+	if err == nil {
+		err = clear.Close()
+	}
+	if err != nil {
+		return errors.New("write the snapshot: " + err.Error())
+	}
+	return nil
+}
+
+// List returns the backups of all clusters, the oldest first. It ignores objects with other names.
+func (b *Bucket) List(ctx context.Context) ([]Object, error) {
+	var all []Object
+	for info := range b.client.ListObjectsIter(ctx, b.at.bucket, minio.ListObjectsOptions{Prefix: b.at.prefix + namePrefix}) {
+		if info.Err != nil {
+			return nil, fmt.Errorf("list %s: %w", b.at, explain(info.Err))
+		}
+		if o, ok := parseName(strings.TrimPrefix(info.Key, b.at.prefix)); ok {
+			o.Bytes = info.Size
+			all = append(all, o)
+		}
+	}
+	slices.SortFunc(all, func(x, y Object) int { return cmp.Compare(x.Name, y.Name) })
+	return all, ctx.Err()
+}
+
+// Download copies a backup to w, still encrypted.
+func (b *Bucket) Download(ctx context.Context, o Object, w io.Writer) error {
+	r, err := b.client.GetObject(ctx, b.at.bucket, b.at.prefix+o.Name, minio.GetObjectOptions{})
+	if err == nil {
+		defer r.Close() //nolint:errcheck // read only
+		_, err = io.Copy(w, r)
+	}
+	if err != nil {
+		return fmt.Errorf("download %s%s: %w", b.at, o.Name, explain(err))
+	}
+	return nil
+}
+
+// DeleteOld deletes backups so that keep remain, of which newest is always one. It considers only those whose key is in own: a
+// cluster that was restored from another has the same id, but other keys.
+func (b *Bucket) DeleteOld(ctx context.Context, newest Object, keep int, own *seal.Keyring) error {
+	all, err := b.List(ctx)
+	if err != nil {
+		return err
+	}
+	for _, o := range expired(all, newest, keep, own) {
+		if err := b.client.RemoveObject(ctx, b.at.bucket, b.at.prefix+o.Name, minio.RemoveObjectOptions{}); err != nil {
+			return fmt.Errorf("delete %s%s: %w", b.at, o.Name, explain(err))
+		}
+	}
+	// A leader that stops during an upload leaves parts. Errors are ignored, since not every server or policy allows this.
+	for upload := range b.client.ListIncompleteUploads(ctx, b.at.bucket, b.at.prefix+namePrefix, true) {
+		if o, ok := parseName(strings.TrimPrefix(upload.Key, b.at.prefix)); ok && own.Has(o.Key) && o.Time.Before(newest.Time) {
+			_ = b.client.RemoveIncompleteUpload(ctx, b.at.bucket, upload.Key)
+		}
+	}
+	return nil
+}
+
+// expired returns what DeleteOld deletes. Backups that are later than newest stay: the next leader may have written them.
+func expired(all []Object, newest Object, keep int, own *seal.Keyring) []Object {
+	older := slices.DeleteFunc(slices.Clone(all), func(o Object) bool {
+		return !own.Has(o.Key) || o.Cluster != newest.Cluster || !o.Time.Before(newest.Time)
+	})
+	return older[:max(len(older)-max(keep-1, 0), 0)]
+}
+
+// explain adds the remedy to an error of the server.
+func explain(err error) error {
+	code := minio.ToErrorResponse(err).Code
+	remedy := map[string]string{
+		"NoSuchBucket":                 "create the bucket, or correct --backup-url",
+		"InvalidAccessKeyId":           "correct --backup-credentials-file",
+		"SignatureDoesNotMatch":        "correct --backup-credentials-file",
+		"ExpiredToken":                 "renew --backup-credentials-file",
+		"AccessDenied":                 "check --backup-credentials-file, and the rights of that key in the bucket",
+		"AuthorizationHeaderMalformed": "check --backup-region",
+		"RequestTimeTooSkewed":         "correct this machine's clock",
+	}[code]
+	if remedy == "" {
+		return err
+	}
+	return fmt.Errorf("%s: %s", code, remedy)
+}

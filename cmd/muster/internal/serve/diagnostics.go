@@ -1,0 +1,256 @@
+package serve
+
+import (
+	"archive/tar"
+	"bytes"
+	"compress/gzip"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"regexp"
+	"runtime/pprof"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/cluster"
+	"github.com/muster-hq/muster/fsm/model"
+)
+
+// memberQuery is what a node asks another directly, as JSON: a file of a debug bundle, or else its spec.LogLevel.
+type memberQuery struct {
+	File  string        `json:"file,omitempty"`
+	Level string        `json:"level,omitempty"` // to set first
+	For   time.Duration `json:"for,omitempty"`   // of the level, or of a CPU profile
+}
+
+const (
+	memberTimeout = 8 * time.Second // of a query, besides the time of a CPU profile
+	maxAnswer     = 1000 << 10      // bytes, which fit into a response between nodes
+	maxBundleFile = 16 << 20        // bytes of a file when it is not compressed
+	cpuProfile    = "cpu.pprof"
+)
+
+// answerMember implements cluster.Config.HandleMemberQuery.
+func (m *server) answerMember(ctx context.Context, query []byte) ([]byte, error) {
+	var q memberQuery
+	if err := json.Unmarshal(query, &q); err != nil {
+		return nil, fmt.Errorf("invalid query: %w", err)
+	}
+	if m.cfg.logs == nil {
+		return nil, errors.New("this node does not control its log")
+	}
+	if q.File != "" {
+		var file bytes.Buffer
+		if err := m.writeBundleFile(ctx, &file, q); err != nil {
+			return nil, err
+		}
+		return compressFile(q.File, file.Bytes())
+	}
+	if q.Level != "" {
+		if err := m.cfg.logs.setFor(q.Level, q.For); err != nil {
+			return nil, err
+		}
+	}
+	return json.Marshal(m.cfg.logs.status())
+}
+
+// bundleFiles returns the names of a node's files in a debug bundle.
+func bundleFiles() []string {
+	return []string{"settings.json", "log.jsonl", "warnings.jsonl", "goroutines.txt", "heap.pprof", cpuProfile}
+}
+
+// writeBundleFile writes one of bundleFiles. Profiles have call stacks and counts, but no arguments and no contents of memory.
+func (m *server) writeBundleFile(ctx context.Context, w *bytes.Buffer, q memberQuery) error {
+	switch q.File {
+	case "settings.json":
+		w.Write(indented(m.cfg.shownSettings()))
+	case "log.jsonl":
+		all, _ := m.cfg.logs.recent.get()
+		w.Write(maskSecrets(all))
+	case "warnings.jsonl":
+		_, problems := m.cfg.logs.recent.get()
+		w.Write(maskSecrets(problems))
+	case "goroutines.txt":
+		return pprof.Lookup("goroutine").WriteTo(w, 1)
+	case "heap.pprof":
+		return pprof.Lookup("heap").WriteTo(w, 0)
+	case cpuProfile:
+		if err := pprof.StartCPUProfile(w); err != nil {
+			return err
+		}
+		defer pprof.StopCPUProfile()
+		select {
+		case <-time.After(q.For):
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-m.run.Done():
+		}
+	default:
+		return fmt.Errorf("this version has no file %.40q", q.File)
+	}
+	return nil
+}
+
+func indented(v any) []byte {
+	var b bytes.Buffer
+	_ = json.Indent(&b, model.ToJSON(v), "", "  ") // it is valid
+	return append(b.Bytes(), '\n')
+}
+
+// compressFile compresses a file for another node. Of a log that is too large, it drops the oldest lines.
+func compressFile(name string, file []byte) ([]byte, error) {
+	for {
+		var out bytes.Buffer
+		z := gzip.NewWriter(&out)
+		_, err := z.Write(file)
+		if err = errors.Join(err, z.Close()); err != nil || out.Len() <= maxAnswer {
+			return out.Bytes(), err
+		}
+		if !strings.HasSuffix(name, ".jsonl") {
+			return nil, fmt.Errorf("it is too large: %d bytes", len(file))
+		}
+		_, file, _ = bytes.Cut(file[len(file)/2:], []byte("\n"))
+	}
+}
+
+// shownSettings returns the values of all settings by their names, and the version. Secrets are in files, except in URLs.
+func (c config) shownSettings() map[string]string {
+	var bound config
+	s := &settings{FlagSet: pflag.NewFlagSet("", pflag.ContinueOnError)}
+	bound.define(s)
+	bound = c // the flags point into it
+	credentials := regexp.MustCompile(`://.*@`)
+	all := map[string]string{"version": c.version}
+	s.VisitAll(func(f *pflag.Flag) {
+		value := credentials.ReplaceAllString(f.Value.String(), "://(secret)@")
+		if base, _, ok := strings.Cut(value, "?"); ok && strings.Contains(base, "://") {
+			value = base + "?(secret)"
+		}
+		all[f.Name] = value
+	})
+	return all
+}
+
+// maskSecrets masks what may be a secret in JSON: strings under names such as token, and all of a URL but its scheme and host.
+func maskSecrets(text []byte) []byte {
+	text = regexp.MustCompile(`("\w*(?:[tT]oken|[pP]assword|[sS]ecret)": ?")(?:[^"\\]|\\.)*`).ReplaceAll(text, []byte("${1}(secret)"))
+	text = regexp.MustCompile(`://[^\s"\\]*@`).ReplaceAll(text, []byte("://"))
+	return regexp.MustCompile(`(://[^\s"\\/?]*)[/?][^\s"\\]+`).ReplaceAll(text, []byte("${1}/..."))
+}
+
+// askAll calls ask for all members at once, and returns the results in their order.
+func askAll[T any](n *cluster.Node, ask func(m cluster.Member) T) []T {
+	members := n.Members()
+	all := make([]T, len(members))
+	var wg sync.WaitGroup
+	for i, m := range members {
+		wg.Go(func() { all[i] = ask(m) })
+	}
+	wg.Wait()
+	return all
+}
+
+func (c clusterAPI) ask(ctx context.Context, m cluster.Member, q memberQuery) ([]byte, error) {
+	timeout := memberTimeout
+	if q.File == cpuProfile {
+		timeout += q.For
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	return c.n.QueryMember(ctx, m, model.ToJSON(q))
+}
+
+// LogLevels returns the log level of each node.
+func (c clusterAPI) LogLevels(ctx context.Context) []spec.LogLevel { return c.SetLogLevel(ctx, "", 0) }
+
+// SetLogLevel changes the log level of each node for a time. The level "" changes nothing.
+func (c clusterAPI) SetLogLevel(ctx context.Context, level string, d time.Duration) []spec.LogLevel {
+	return askAll(c.n, func(m cluster.Member) (out spec.LogLevel) {
+		answer, err := c.ask(ctx, m, memberQuery{Level: level, For: d})
+		if err == nil {
+			err = json.Unmarshal(answer, &out)
+		}
+		if out.Node = m.Name; err != nil {
+			out.Error = err.Error()
+		}
+		return out
+	})
+}
+
+// nodeFiles is a node's part of a debug bundle.
+type nodeFiles struct {
+	spec.BundleNode
+	content map[string][]byte // by name
+}
+
+// collect asks a node for its files. It is missing if it does not send the first.
+func (c clusterAPI) collect(ctx context.Context, m cluster.Member, profile time.Duration) nodeFiles {
+	out := nodeFiles{spec.BundleNode{Name: m.Name}, map[string][]byte{}}
+	for _, name := range bundleFiles() {
+		if name == cpuProfile && profile == 0 {
+			continue
+		}
+		file, err := c.ask(ctx, m, memberQuery{File: name, For: profile})
+		if err == nil {
+			file, err = decompressFile(file)
+		}
+		switch {
+		case err == nil:
+			out.content[name] = file
+			out.Files++
+		case out.Files == 0:
+			out.Missing, out.Errors = true, []string{err.Error()}
+			return out
+		default:
+			out.Errors = append(out.Errors, name+": "+err.Error())
+		}
+	}
+	return out
+}
+
+func decompressFile(compressed []byte) ([]byte, error) {
+	z, err := gzip.NewReader(bytes.NewReader(compressed))
+	if err != nil {
+		return nil, err
+	}
+	return io.ReadAll(io.LimitReader(z, maxBundleFile))
+}
+
+// WriteBundle writes a debug bundle as tar.gz. It writes nothing until all nodes have answered or timed out.
+func (c clusterAPI) WriteBundle(ctx context.Context, w io.Writer, profile time.Duration) error {
+	status, err := c.Status(ctx)
+	if err != nil {
+		return err
+	}
+	now := time.Now()
+	nodes, index := askAll(c.n, func(m cluster.Member) nodeFiles { return c.collect(ctx, m, profile) }), spec.BundleIndex{Time: timeText(now)}
+	for _, n := range nodes {
+		index.Nodes = append(index.Nodes, n.BundleNode)
+	}
+	z := gzip.NewWriter(w)
+	archive := tar.NewWriter(z)
+	add := func(name string, content []byte) {
+		if err == nil {
+			err = archive.WriteHeader(&tar.Header{Name: "muster-bundle/" + name, Mode: 0o600, Size: int64(len(content)), ModTime: now.Truncate(time.Second)})
+		}
+		if err == nil {
+			_, err = archive.Write(content)
+		}
+	}
+	add("index.json", indented(index))
+	add("status.json", maskSecrets(indented(status)))
+	for _, n := range nodes {
+		for _, name := range bundleFiles() {
+			if content, ok := n.content[name]; ok {
+				add(n.Name+"/"+name, content)
+			}
+		}
+	}
+	return errors.Join(err, archive.Close(), z.Close())
+}

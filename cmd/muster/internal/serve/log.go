@@ -1,0 +1,167 @@
+package serve
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/term"
+
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/internal/loglines"
+)
+
+// nodeLog is the log of a process. Its level can change, and it keeps its recent lines for debug bundles. It is safe for concurrent use.
+type nodeLog struct {
+	log    *slog.Logger
+	level  slog.LevelVar
+	lines  *loglines.Writer // nil on a terminal
+	recent recentLines
+
+	mu         sync.Mutex
+	configured slog.Level
+	until      time.Time   // when the configured level returns
+	timer      *time.Timer // nil while the configured level is in use
+}
+
+// newNodeLog logs text to a terminal, else JSON. JSON lines are buffered: call close at the end.
+func newNodeLog(w io.Writer, level string) (*nodeLog, error) {
+	l := &nodeLog{}
+	if err := l.configure(level); err != nil {
+		return nil, err
+	}
+	opts := &slog.HandlerOptions{Level: &l.level}
+	if f, ok := w.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
+		l.log = slog.New(slog.NewMultiHandler(slog.NewTextHandler(w, opts), slog.NewJSONHandler(&l.recent, opts)))
+		return l, nil
+	}
+	l.lines = loglines.New(w)
+	l.log = slog.New(l.lines.Handler(slog.NewJSONHandler(io.MultiWriter(&l.recent, l.lines), opts)))
+	return l, nil
+}
+
+func (l *nodeLog) close() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.timer != nil {
+		l.timer.Stop()
+	}
+	if l.lines != nil {
+		_ = l.lines.Flush() // there is nowhere left to report an error of the log itself
+	}
+}
+
+func parseLevel(text string) (level slog.Level, err error) {
+	if level.UnmarshalText([]byte(text)) != nil {
+		return 0, fmt.Errorf("--log-level %q: give debug, info, warn or error", text)
+	}
+	return level, nil
+}
+
+func levelName(level slog.Level) string { return strings.ToLower(level.String()) }
+
+// configure sets the configured level, and ends a temporary one.
+func (l *nodeLog) configure(text string) error {
+	level, err := parseLevel(text)
+	if err != nil {
+		return err
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.configured = level
+	l.set(level)
+	return nil
+}
+
+// setFor uses a level for a time. The level "reset" returns to the configured one now.
+func (l *nodeLog) setFor(text string, d time.Duration) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if text == "reset" {
+		l.set(l.configured)
+		return nil
+	}
+	level, err := parseLevel(text)
+	if err != nil {
+		return err
+	}
+	l.set(level)
+	until := time.Now().Add(d)
+	l.until, l.timer = until, time.AfterFunc(d, func() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		if l.until.Equal(until) { // no other change came while this waited for the lock
+			l.set(l.configured)
+		}
+	})
+	return nil
+}
+
+// set uses a level without an end. The caller holds the lock.
+func (l *nodeLog) set(level slog.Level) {
+	if l.timer != nil {
+		l.timer.Stop()
+	}
+	l.timer, l.until = nil, time.Time{}
+	was := l.level.Level()
+	if l.log != nil && level != was {
+		l.level.Set(min(level, was)) // so that the line also shows if one of both is error
+		l.log.Warn("the log level changes", "from", levelName(was), "to", levelName(level))
+	}
+	l.level.Set(level)
+}
+
+func (l *nodeLog) status() spec.LogLevel {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return spec.LogLevel{Level: levelName(l.level.Level()), Configured: levelName(l.configured), Until: timeText(l.until)}
+}
+
+// The bytes of recent lines that are kept, at least. Up to twice as many are in memory.
+const (
+	recentBytes  = 1 << 20
+	problemBytes = 128 << 10
+)
+
+// recentLines keeps the end of a JSON log. Warnings and errors are also kept apart, where the lines of requests do not displace them.
+type recentLines struct {
+	mu            sync.Mutex
+	all, problems tail
+}
+
+// Write takes one line.
+func (r *recentLines) Write(line []byte) (int, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.all.add(line, recentBytes)
+	if head := line[:min(len(line), 64)]; bytes.Contains(head, []byte(`"level":"WARN`)) || bytes.Contains(head, []byte(`"level":"ERROR`)) {
+		r.problems.add(line, problemBytes)
+	}
+	return len(line), nil
+}
+
+// get returns copies of the lines, the oldest first.
+func (r *recentLines) get() (all, problems []byte) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.Concat(r.all.older, r.all.newer), slices.Concat(r.problems.older, r.problems.newer)
+}
+
+// tail keeps whole lines in two buffers, and drops the older one when the newer one is full.
+type tail struct{ older, newer []byte }
+
+func (t *tail) add(line []byte, size int) {
+	if len(line) > size {
+		return
+	}
+	if len(t.newer)+len(line) > size {
+		t.older, t.newer = t.newer, t.older[:0]
+	}
+	t.newer = append(t.newer, line...)
+}

@@ -1,0 +1,163 @@
+package serve
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/cluster"
+	"github.com/muster-hq/muster/cluster/backup"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// s3Config configures the leader's backups to S3.
+type s3Config struct {
+	URL, CredentialsFile, Region string
+	Every                        time.Duration
+	Keep                         int
+}
+
+const (
+	uploadRetry   = time.Minute // after a failure, unless the interval is shorter
+	uploadTimeout = 30 * time.Minute
+)
+
+func (c *s3Config) define(s *settings) {
+	s.StringVar(&c.URL, "backup-url", "", "bucket of S3 to which the leader uploads encrypted snapshots, the same on all nodes: https://HOST/BUCKET[/PREFIX] (default: none)")
+	s.StringVar(&c.CredentialsFile, "backup-credentials-file", "", "`file` with aws_access_key_id and aws_secret_access_key for --backup-url, like ~/.aws/credentials")
+	s.StringVar(&c.Region, "backup-region", "", "region of that bucket (default: as its host name or the server says)")
+	s.duration(&c.Every, "backup-every", time.Hour, time.Second, 0, "interval of backups to S3")
+	s.number(&c.Keep, "backup-keep", 168, 0, 0, "how many backups to keep in S3; 0 deletes none")
+	s.check(func() error {
+		if c.URL == "" {
+			if c.CredentialsFile != "" || c.Region != "" {
+				return errors.New("--backup-credentials-file and --backup-region need --backup-url")
+			}
+			return nil
+		}
+		if _, err := backup.ParseLocation(c.URL); err != nil {
+			return fmt.Errorf("--backup-url: %w", err)
+		}
+		if c.CredentialsFile == "" {
+			return errors.New("--backup-url needs --backup-credentials-file")
+		}
+		return nil
+	})
+}
+
+func (c s3Config) location() backup.Location {
+	at, _ := backup.ParseLocation(c.URL) // define has checked it
+	return at
+}
+
+// last returns the result of the last attempt. Attempts at another location do not count.
+func (c s3Config) last(r state.Reader) model.BackupRow {
+	url := c.location().String()
+	if row, ok := state.Get[model.BackupRow](r, model.BackupKey); ok && row.URL == url {
+		return *row
+	}
+	return model.BackupRow{URL: url}
+}
+
+func (c s3Config) status(r state.Reader) spec.Backup {
+	last := c.last(r)
+	b := spec.Backup{Target: "s3", Location: last.URL, EverySeconds: c.Every.Seconds(), File: last.Object, Bytes: last.Bytes, Error: last.Error}
+	if !last.Time.IsZero() {
+		b.Time = model.FormatTime(last.Time)
+	}
+	return b
+}
+
+// warnings returns the problem of the backups, if they have one.
+func (c s3Config) warnings(r state.Reader, now time.Time) []string {
+	if c.URL == "" {
+		return nil
+	}
+	switch last := c.last(r); {
+	case last.Failed:
+		return []string{fmt.Sprintf("the backup to S3 failed at %s, and will be retried: %s", timeText(last.Tried), last.Error)}
+	case last.Error != "":
+		return []string{"old backups in S3 were not deleted: " + last.Error}
+	case !last.Tried.IsZero() && now.Sub(last.Tried) > c.Every+uploadTimeout:
+		return []string{fmt.Sprintf("no backup to S3 was tried since %s: give the leader the same --backup-url as this node", timeText(last.Tried))}
+	}
+	return nil
+}
+
+// wait returns the time until the next attempt.
+func (c s3Config) wait(last model.BackupRow, now time.Time) time.Duration {
+	pause := c.Every
+	if last.Failed {
+		pause = min(pause, uploadRetry)
+	}
+	if last.Tried.After(now.Add(time.Minute)) { // the clock of an earlier leader was ahead
+		return 0
+	}
+	return max(last.Tried.Add(pause).Sub(now), 0)
+}
+
+// uploadBackups is the duty that uploads snapshots. The schedule is in the state, so a new leader continues it.
+func (d *duties) uploadBackups(ctx context.Context, lead *cluster.Lead, n *cluster.Node) error {
+	if d.cfg.Backup.URL == "" {
+		return nil
+	}
+	view, err := lead.View(ctx)
+	if err != nil {
+		return err
+	}
+	for last := d.cfg.Backup.last(view); ctx.Err() == nil; {
+		select {
+		case <-time.After(d.cfg.Backup.wait(last, time.Now())):
+			last = d.backUp(ctx, n, last)
+		case <-ctx.Done():
+			return nil
+		}
+		// An error must not restart the duty, which would upload again at once.
+		err := lead.Update(ctx, func(tx *state.Tx) error { row := last; return state.Put(tx, &row) })
+		if err != nil && ctx.Err() == nil {
+			d.log.Error("the result of a backup to S3 was not recorded", "error", err)
+		}
+	}
+	return nil
+}
+
+// backUp uploads a snapshot and deletes old ones. It returns last with the result.
+func (d *duties) backUp(ctx context.Context, n *cluster.Node, last model.BackupRow) model.BackupRow {
+	stored, err := d.upload(ctx, n)
+	last.Tried, last.Failed, last.Error = time.Now(), stored.Name == "", ""
+	if !last.Failed {
+		last.Object, last.Time, last.Bytes = stored.Name, stored.Time, uint64(stored.Bytes)
+		d.log.Info("uploaded a backup to S3", "object", stored.Name, "bytes", stored.Bytes)
+	}
+	if err != nil && ctx.Err() == nil {
+		last.Error = model.CutText(err.Error(), 500)
+		d.log.Error("a backup to S3 had an error", "uploaded", !last.Failed, "error", last.Error)
+	}
+	return last
+}
+
+// upload returns the new backup also with an error, if only deleting old ones failed.
+func (d *duties) upload(ctx context.Context, n *cluster.Node) (backup.Object, error) {
+	ctx, cancel := context.WithTimeout(ctx, uploadTimeout)
+	defer cancel()
+	cfg := d.cfg.Backup
+	credentials, credentialsErr := backup.ParseCredentials(d.cfg.secrets.backup.get())
+	key, own, keyErr := n.BackupKeys()
+	bucket, err := backup.Open(cfg.location(), cfg.Region, credentials)
+	if err = errors.Join(credentialsErr, keyErr, err); err != nil {
+		return backup.Object{}, err
+	}
+	defer bucket.Close()
+	stored, err := bucket.Upload(ctx, n.ClusterID(), time.Now(), key, func(w io.Writer) error {
+		_, err := n.SaveSnapshot(ctx, w)
+		return err
+	})
+	if err != nil || cfg.Keep == 0 {
+		return stored, err
+	}
+	return stored, bucket.DeleteOld(ctx, stored, cfg.Keep, own)
+}
