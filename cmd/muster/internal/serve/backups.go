@@ -214,29 +214,29 @@ func (b *backups) removeUnfinished() {
 	}
 }
 
-// backup is a snapshot on disk.
-type backup struct {
+// snapshotFile is a snapshot on disk.
+type snapshotFile struct {
 	path string
 	at   time.Time
 }
 
 // list returns this node's snapshots, the oldest first. It ignores files with other names.
-func (b *backups) list() []backup {
+func (b *backups) list() []snapshotFile {
 	files, err := os.ReadDir(b.dir)
 	if err != nil {
 		return nil
 	}
-	var out []backup
+	var out []snapshotFile
 	for _, f := range files {
 		rest, ok := strings.CutPrefix(f.Name(), "muster-"+b.name+"-")
 		if !ok {
 			continue
 		}
 		if at, err := time.Parse(backupTime+backupEnd, rest); err == nil {
-			out = append(out, backup{filepath.Join(b.dir, f.Name()), at})
+			out = append(out, snapshotFile{filepath.Join(b.dir, f.Name()), at})
 		}
 	}
-	slices.SortFunc(out, func(x, y backup) int { return x.at.Compare(y.at) })
+	slices.SortFunc(out, func(x, y snapshotFile) int { return x.at.Compare(y.at) })
 	return out
 }
 
