@@ -4151,6 +4151,30 @@ func (c *Client) JoinCluster(ctx context.Context, body spec.JoinRequest, opts ..
 	return c.request("cluster.join", "", opts).json(body).run(ctx)
 }
 
+// ListLogLevels returns the log level of each node. It needs no leader.
+//
+//	GET /cluster/loglevel
+func (c *Client) ListLogLevels(ctx context.Context, opts ...Option) ([]spec.LogLevel, error) {
+	return items[spec.LogLevel](ctx, c.request("cluster.loglevel.list", "", opts))
+}
+
+// SetLogLevel changes the log level of all nodes that respond, for a time. It needs no leader.
+//
+//	PUT /cluster/loglevel
+func (c *Client) SetLogLevel(ctx context.Context, body spec.LogLevelRequest, opts ...Option) ([]spec.LogLevel, error) {
+	return items[spec.LogLevel](ctx, c.request("cluster.loglevel.set", "", opts).json(body))
+}
+
+// SaveDebugBundle returns a tar.gz with the status, and the settings, recent log, metrics and profiles of each node that responds. It needs no leader.
+//
+//	GET /cluster/bundle
+//
+// Options:
+//   - [WithSeconds]: Duration of the CPU profiles, up to 20; default 5. With 0 there are none.
+func (c *Client) SaveDebugBundle(ctx context.Context, w io.Writer, opts ...Option) error {
+	return c.request("cluster.debug.bundle", "", opts).copyTo(ctx, w)
+}
+
 // SaveSnapshot returns a snapshot of the whole state.
 //
 //	GET /cluster/snapshot
@@ -4505,6 +4529,9 @@ func WithResource(value string) Option { return withQuery("resource", value) }
 
 // WithResources sets the query parameter resources.
 func WithResources(value bool) Option { return withQuery("resources", value) }
+
+// WithSeconds sets the query parameter seconds.
+func WithSeconds(value int) Option { return withQuery("seconds", value) }
 
 // WithSecretOnly sets the query parameter secret_only.
 func WithSecretOnly(value bool) Option { return withQuery("secret_only", value) }

@@ -121,14 +121,9 @@ func (d *disaster) startAgent(name string, n *node) (kill func()) {
 
 const asFormerAdministrator = "export MUSTER_USER=admin MUSTER_PASSWORD_FILE=password MUSTER_ORGANIZATION=acme MUSTER_ENVIRONMENT=Prod\n"
 
-func TestSnapshotAndKeysBringBackDataAndAgentsAfterLossOfAllDisks(t *testing.T) {
-	if testing.Short() {
-		t.Skip("-short: starts six nodes and four agents in their own processes")
-	}
-	t.Parallel()
-	d := newDisaster(t)
-	first, lose := d.startNodes("the secret of the first cluster")
-	d.write("password", mustRead(t, first.passwordFile()))
+// describe creates an application with a secret, and a token for machines that are to have it.
+func (d *disaster) describe(first *node) {
+	d.write("password", mustRead(d.t, first.passwordFile()))
 	d.write("conf.ftl", "${key} ${round}\n")
 	d.write("web.yaml", `name: web
 files: [{name: conf, path: /conf, mode: "600", template: {name: conf}}]
@@ -138,19 +133,31 @@ parameters:
 	d.run(first, asFormerAdministrator+`muster organization create acme; muster environment create Prod
 		muster application create -f web.yaml; muster file upload conf conf.ftl --application web
 		muster enrol-token create --application web --token-only > token`)
-	have := func(text string, hosts ...string) {
-		t.Helper()
-		for _, host := range hosts {
-			poll.Until(t, host+" to have "+text, func() bool {
-				found, _ := os.ReadFile(filepath.Join(d.dir, host, "root", "conf"))
-				return string(found) == text+"\n"
-			})
-		}
+}
+
+// have waits until the file of that application has a text on hosts.
+func (d *disaster) have(text string, hosts ...string) {
+	d.t.Helper()
+	for _, host := range hosts {
+		poll.Until(d.t, host+" to have "+text, func() bool {
+			found, _ := os.ReadFile(filepath.Join(d.dir, host, "root", "conf"))
+			return string(found) == text+"\n"
+		})
 	}
+}
+
+func TestSnapshotAndKeysBringBackDataAndAgentsAfterLossOfAllDisks(t *testing.T) {
+	if testing.Short() {
+		t.Skip("-short: starts six nodes and four agents in their own processes")
+	}
+	t.Parallel()
+	d := newDisaster(t)
+	first, lose := d.startNodes("the secret of the first cluster")
+	d.describe(first)
 	for i, n := range d.nodes {
 		d.startAgent(fmt.Sprint("web", i), n)
 	}
-	have("s3cret before", "web0", "web1", "web2")
+	d.have("s3cret before", "web0", "web1", "web2")
 	id := first.status(first.passwordFile()).Cluster
 	d.run(first, asFormerAdministrator+d.backUp)
 
@@ -158,7 +165,7 @@ parameters:
 	_, export, _ := strings.Cut(d.backUp, "\n")
 	file := strings.Fields(export)[4]
 	d.run(first, asFormerAdministrator+"muster cluster key rotate; muster organization key rotate acme; muster setting set round rotated\nrm "+file+"\n"+export)
-	have("s3cret rotated", "web0", "web1", "web2")
+	d.have("s3cret rotated", "web0", "web1", "web2")
 
 	lose()
 	first, _ = d.startNodes("the secret of the second cluster")
@@ -168,7 +175,7 @@ parameters:
 
 	d.run(first, asFormerAdministrator+"muster setting set round after")
 	d.startAgent("late", first) // with the token from before the loss
-	have("s3cret after", "web0", "web1", "web2", "late")
+	d.have("s3cret after", "web0", "web1", "web2", "late")
 	if now := first.status(filepath.Join(d.dir, "password")).Cluster; now != id {
 		t.Errorf("the cluster was %s, and is %s", id, now)
 	}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"crypto/x509"
 	"encoding/pem"
 	"errors"
@@ -125,7 +126,8 @@ func TestPrintedSettingsStart(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	writeCertificate(t, dir)
-	secrets := regexp.MustCompile(`/etc/muster/([a-z-]+)`)
+	secrets := regexp.MustCompile(`/etc/muster/([a-z0-9-]+)`)
+	contents := map[string]string{"s3-credentials": s3Credentials("only-for-this-test")}
 	for _, b := range pages.Written(t, repository) {
 		if b.File != serverFile {
 			continue
@@ -133,7 +135,7 @@ func TestPrintedSettingsStart(t *testing.T) {
 		for _, m := range secrets.FindAllStringSubmatch(b.Text, -1) {
 			file := filepath.Join(dir, m[1])
 			if _, err := os.Stat(file); os.IsNotExist(err) {
-				if err := os.WriteFile(file, []byte("only-for-this-test\n"), 0o600); err != nil {
+				if err := os.WriteFile(file, []byte(cmp.Or(contents[m[1]], "only-for-this-test\n")), 0o600); err != nil {
 					t.Fatal(err)
 				}
 			}

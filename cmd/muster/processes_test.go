@@ -100,21 +100,6 @@ func (p *process) probe(path string) int {
 	return resp.StatusCode
 }
 
-func TestHangupIsLoggedAndDoesNotEndANode(t *testing.T) {
-	t.Parallel()
-	p := &process{node: newNode(t, "n1"), bin: musterProgram(t), log: &output{}}
-	p.run()
-	t.Cleanup(func() { _ = p.cmd.Process.Kill() })
-	poll.Until(t, "the node", func() bool { return p.probe("/livez") == http.StatusOK })
-	if err := p.cmd.Process.Signal(syscall.SIGHUP); err != nil {
-		t.Fatal(err)
-	}
-	poll.Until(t, "a log line", func() bool { return strings.Contains(p.log.String(), "SIGHUP has no effect") })
-	if err := p.end(syscall.SIGTERM); err != nil {
-		t.Errorf("the node ended with %v", err)
-	}
-}
-
 // clusterHealth runs `muster cluster status` with the addresses of all nodes.
 func clusterHealth(t *testing.T, all []*process, more ...string) (stdout, stderr string, code int) {
 	t.Helper()

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -174,7 +175,12 @@ func TestJobOnASelectionIsCreatedEditedAndRun(t *testing.T) {
 }
 
 func TestSiteIsAdministeredInTheBrowser(t *testing.T) {
-	s, nodes := lab.Site(t, site.Config{Nodes: 3, Args: []string{"--open-registration", "--webhook-allow", "127.0.0.0/8"}})
+	credentials := filepath.Join(t.TempDir(), "s3-credentials")
+	if err := os.WriteFile(credentials, []byte("aws_access_key_id = a\naws_secret_access_key = b\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	s, nodes := lab.Site(t, site.Config{Nodes: 3, Args: []string{"--open-registration", "--webhook-allow", "127.0.0.0/8",
+		"--backup-url", "http://127.0.0.1:1/nobody-listens", "--backup-credentials-file", credentials}})
 	s.CreateOrganization("acme")
 	register(s, nodes)
 	p := s.Open("/users")
@@ -199,6 +205,13 @@ func TestSiteIsAdministeredInTheBrowser(t *testing.T) {
 	p.Allow("was loaded over an insecure connection") // said of each download without TLS
 	p.Click("Save snapshot")
 	p.See("can only be restored with the cluster's keys")
+	submit(p)
+	p.See("Snapshots on n", "Backups in S3", "No backup yet", "The backup to S3 failed at", "connection refused", "n2: info")
+	p.Click("Change level")
+	submit(p)
+	p.See("n1: debug, until", "n2: debug, until", "n3: debug, until")
+	p.Click("Save bundle")
+	p.See("This takes about 5 seconds")
 	submit(p)
 	inspect(p, "cluster")
 }

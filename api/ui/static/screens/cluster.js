@@ -1,9 +1,9 @@
 import { html } from "../vendor/preact.js";
 import { apiPath } from "../api.js";
 import { useData } from "../live.js";
-import { bytes, command, count, number, sentence } from "../text.js";
+import { bytes, clock, command, count, duration, number, sentence } from "../text.js";
 import { menuColumn, Option, TableCard, textColumn, Usage } from "../parts/admin.js";
-import { deletion, download, openDirectForm, showOnce } from "../parts/admin-form.js";
+import { deletion, download, openDirectForm, openForm, showOnce } from "../parts/admin-form.js";
 import { ErrorMessage } from "../parts/error.js";
 import { Card, Facts, Page } from "../parts/page.js";
 import { Status } from "../parts/status.js";
@@ -106,16 +106,67 @@ function resetTime() {
   });
 }
 
-function Backup({ cluster: { backup, key } }) {
-  const last = backup?.time && html`Last scheduled snapshot: <${Time} value=${backup.time} />, ${bytes(backup.bytes ?? 0)}.`;
+function Target({ backup: { location, everySeconds, time, bytes: size = 0, error } }) {
+  return html`
+    ${time ? html`Last backup: <${Time} value=${time} />, ${bytes(size)}.` : "No backup yet."}
+    ${` Every ${duration(everySeconds * 1000)} to `}<code>${location}</code>
+    <${ErrorMessage} error=${error} />
+  `;
+}
+
+function Backup({ cluster: { backups = [], key, node } }) {
+  const [local, s3] = ["local", "s3"].map((target) => backups.find((backup) => backup.target === target));
   return html`
     <${Card} title="Backup">
-      <${Option} title="Snapshot" action=${{ label: "Save snapshot", run: saveSnapshot }}>
-        ${last || "This node has saved no scheduled snapshot."} To restore one on new nodes, you also need the exported cluster keys.
-        <${ErrorMessage} error=${backup?.error} />
+      <${Option} title="Snapshots on ${node}" action=${{ label: "Save snapshot", run: saveSnapshot }}>
+        ${local ? html`<${Target} backup=${local} />` : "This node saves no scheduled snapshots."}
+      <//>
+      <${Option} title="Backups in S3">
+        ${s3 ? html`<${Target} backup=${s3} />` : html`None. To survive the loss of all disks, set <code>backup-url</code> on all nodes.`}
       <//>
       <${Option} title="Cluster key" action=${!key.rotating && { label: "Rotate key", run: rotateKey }}>
         <code>${key.id}</code> ${key.rotating && html`<span class="tag on">Rotating, ${count(key.behind, "key")} left</span>`}
+        <p>To restore on new nodes, you also need the exported cluster keys.</p>
+      <//>
+    <//>
+  `;
+}
+
+function saveBundle() {
+  openDirectForm({
+    title: "Save a debug bundle",
+    verb: "Save bundle",
+    children: html`<p>This takes about 5 seconds. The file has no secrets, but its logs name users, organizations and hosts.</p>`,
+    command: command("cluster", "debug", "bundle", "muster-bundle.tar.gz"),
+    submit: () => download({ path: "/cluster/bundle" }, "muster-bundle.tar.gz"),
+  });
+}
+
+function changeLogLevel() {
+  openForm({
+    title: "Change the log level of all nodes",
+    verb: "Change level",
+    fields: {
+      level: { type: "string", title: "Level", enum: ["debug", "info", "warn", "error", "reset"] },
+      for: { type: "string", title: "For", description: "Then the configured level returns.", when: ({ level }) => level !== "reset" },
+    },
+    initial: { level: "debug", for: "10m" },
+    request: (value) => ({ method: "PUT", path: "/cluster/loglevel", body: value.level === "reset" ? { level: "reset" } : value }),
+    command: ({ level, for: time }) => command("cluster", "log-level", level, { for: level !== "reset" && time }),
+  });
+}
+
+function Diagnostics() {
+  const { data, error } = useData("/cluster/loglevel", { on: [], every: refreshMs });
+  const level = ({ node, level, until }) =>
+    html`<p>${node}: ${level ?? "no response"}${until && `, until ${clock(until)}`}</p>`;
+  return html`
+    <${Card} title="Diagnostics">
+      <${Option} title="Log level" action=${{ label: "Change level", run: changeLogLevel }}>
+        ${data?.items.map(level)}<${ErrorMessage} error=${error} />
+      <//>
+      <${Option} title="Debug bundle" action=${{ label: "Save bundle", run: saveBundle }}>
+        The status, settings, recent logs, metrics and profiles of all nodes that respond.
       <//>
     <//>
   `;
@@ -134,7 +185,7 @@ function Details({ cluster }) {
     <${Facts} items=${Object.entries(facts)} />
     ${cluster.warnings?.map((warning) => html`<p class="notice drift">${sentence(warning)}</p>`)}
     ${cluster.timeAheadMs > 0 && html`<p><button class="btn" onClick=${resetTime}>Reset time</button></p>`}
-    <div class="stack"><${Nodes} cluster=${cluster} /><${JoinTokens} cluster=${cluster} /><${Backup} cluster=${cluster} /></div>
+    <div class="stack"><${Nodes} cluster=${cluster} /><${JoinTokens} cluster=${cluster} /><${Backup} cluster=${cluster} /><${Diagnostics} /></div>
   `;
 }
 

@@ -137,10 +137,10 @@ func (c config) shownSettings() map[string]string {
 	return all
 }
 
-// maskSecrets masks what may be a secret in JSON: strings under names such as token, and all of a URL but its scheme and host.
+// maskSecrets masks what may be a secret in JSON: strings under names such as token, a URL with credentials, and the path of any other.
 func maskSecrets(text []byte) []byte {
 	text = regexp.MustCompile(`("\w*(?:[tT]oken|[pP]assword|[sS]ecret)": ?")(?:[^"\\]|\\.)*`).ReplaceAll(text, []byte("${1}(secret)"))
-	text = regexp.MustCompile(`://[^\s"\\]*@`).ReplaceAll(text, []byte("://"))
+	text = regexp.MustCompile(`://[^\s"\\]*@[^\s"\\]*`).ReplaceAll(text, []byte("://(secret)"))
 	return regexp.MustCompile(`(://[^\s"\\/?]*)[/?][^\s"\\]+`).ReplaceAll(text, []byte("${1}/..."))
 }
 
