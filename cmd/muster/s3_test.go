@@ -201,13 +201,15 @@ func (s s3Server) loseAllDisks() {
 	})
 
 	lose()
-	lost := s.names("muster/", key)
 	for _, n := range d.nodes {
 		n.args = append(n.args, "--backup-keep", "1", "--backup-every", "1h")
 	}
 	first, _ = d.startNodes("the secret of the second cluster")
 	s3Status(first, first.passwordFile(), "a backup of the empty cluster", func(b spec.Backup, _ string) bool { return b.Time != "" })
-	before := s.names("muster/", "")
+	before, lost := s.names("muster/", ""), s.names("muster/", key)
+	if len(lost) < 3 {
+		t.Fatalf("the new cluster has deleted backups of the lost one: %v", before)
+	}
 	d.moveLeadership(first.passwordFile())
 	if out := d.run(first, fetch); !strings.Contains(out, "fetched "+filepath.Base(lost[len(lost)-1])) {
 		t.Errorf("the newest of %v was not fetched:\n%s", lost, out)
