@@ -88,6 +88,7 @@ func (s *Server) serve(g *gin.Context) {
 		c.delayError()
 		writeError(g.Writer, c.req, err, c.id)
 	}
+	c.observe(g.Writer.Status(), err)
 	c.log(g.Writer.Status())
 }
 
@@ -103,6 +104,12 @@ func (c *call) log(status int) {
 	line.AddAttrs(slog.String("id", c.id), slog.String("method", c.req.Method), slog.String("path", loggedPath(c.srv.cfg.Root, c.req.URL.Path)),
 		slog.String("route", c.route.Name), slog.Int("status", status), slog.String("caller", c.caller.name),
 		slog.String("address", c.address.String()), slog.Duration("took", now.Sub(c.began)))
+	if name := c.organizationName(); name != "" {
+		line.AddAttrs(slog.String("organization", name))
+	}
+	if id := traceID(c.req.Header.Get("Traceparent")); id != "" {
+		line.AddAttrs(slog.String("trace", id))
+	}
 	_ = to.Handle(ctx, line) // slog.Logger ignores the error, too
 }
 

@@ -2,7 +2,6 @@ package api
 
 import (
 	"errors"
-	"net/http"
 
 	"github.com/muster-hq/muster/api/auth"
 	"github.com/muster-hq/muster/api/spec"
@@ -154,7 +153,7 @@ func rateLimitError(err error) error {
 	}
 	e := model.Errorf(model.Unavailable, "%s", late.Error())
 	e.RetryAfter = late.After
-	return &statusError{http.StatusTooManyRequests, e}
+	return limitReached("logins", e)
 }
 
 // identify verifies credentials. An unknown user takes as long as a wrong password.

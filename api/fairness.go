@@ -16,17 +16,44 @@ import (
 
 // shares are what callers share at this node.
 type shares struct {
-	renderings *limits.Turns  // by organization: requests that render templates, or read much
-	transfers  *limits.Turns  // by organization: requests that hold a large content in memory
-	runs       *limits.Turns  // by organization: webhooks that callers wait for
-	requests   *limits.Turns  // by caller
-	views      *limits.Turns  // by organization: processes that compute views
-	watches    *limits.Turns  // by caller: requests that wait for changes
-	platforms  *limits.Turns  // by organization: questions to platforms
-	links      *limits.Turns  // by one-time link
+	renderings turns          // by organization: requests that render templates, or read much
+	transfers  turns          // by organization: requests that hold a large content in memory
+	runs       turns          // by organization: webhooks that callers wait for
+	requests   turns          // by caller
+	views      turns          // by organization: processes that compute views
+	watches    turns          // by caller: requests that wait for changes
+	platforms  turns          // by organization: questions to platforms
+	links      turns          // by one-time link
 	bytes      *limits.Shares // by organization: bodies and responses in memory
 	accounts   *limits.Rates  // by account and route: writes outside of organizations
 	errors     *limits.Rates  // by caller: responses with errors
+}
+
+// turns are turns with the name of their limit, one of LimitNames.
+type turns struct {
+	*limits.Turns
+	limit string
+}
+
+// LimitNames returns the values of Answered.Limit.
+func LimitNames() []string {
+	return []string{
+		"renderings", "transfers", "webhookRuns", "requests", "views", "watches", "platformCalls", "links", "requestBytes", "accountWrites", "logins",
+		"requestsPerSecond", "bytesPerSecond",
+	}
+}
+
+// limitError is the error of a request that a limit refused.
+type limitError struct {
+	error
+	limit string
+}
+
+func (e *limitError) Unwrap() error { return e.error }
+
+// limitReached returns an error with the status 429. limit is one of LimitNames.
+func limitReached(limit string, e *model.Error) error {
+	return &limitError{&statusError{http.StatusTooManyRequests, e}, limit}
 }
 
 // held is what a request has of the shares.
@@ -42,14 +69,14 @@ type held struct {
 
 func newShares(l limits.Limits) shares {
 	return shares{
-		renderings: limits.NewTurns(l.Renderings, 1, l.RequestsWaiting),
-		transfers:  limits.NewTurns(math.MaxInt, l.Transfers, l.RequestsWaiting),
-		runs:       limits.NewTurns(math.MaxInt, l.WebhookRuns, 0),
-		requests:   limits.NewTurns(math.MaxInt, l.Requests, 0),
-		views:      limits.NewTurns(l.Renderings, 1, l.RequestsWaiting),
-		watches:    limits.NewTurns(math.MaxInt, l.Watches, 0),
-		platforms:  limits.NewTurns(l.PlatformCalls, l.PlatformCallsAtOnce, l.RequestsWaiting),
-		links:      limits.NewTurns(math.MaxInt, 1, l.RequestsWaiting),
+		renderings: turns{limits.NewTurns(l.Renderings, 1, l.RequestsWaiting), "renderings"},
+		transfers:  turns{limits.NewTurns(math.MaxInt, l.Transfers, l.RequestsWaiting), "transfers"},
+		runs:       turns{limits.NewTurns(math.MaxInt, l.WebhookRuns, 0), "webhookRuns"},
+		requests:   turns{limits.NewTurns(math.MaxInt, l.Requests, 0), "requests"},
+		views:      turns{limits.NewTurns(l.Renderings, 1, l.RequestsWaiting), "views"},
+		watches:    turns{limits.NewTurns(math.MaxInt, l.Watches, 0), "watches"},
+		platforms:  turns{limits.NewTurns(l.PlatformCalls, l.PlatformCallsAtOnce, l.RequestsWaiting), "platformCalls"},
+		links:      turns{limits.NewTurns(math.MaxInt, 1, l.RequestsWaiting), "links"},
 		bytes:      limits.NewShares(l.RequestBytes),
 		accounts:   limits.NewRates(l.AccountWrites, int(100*l.AccountWrites)),
 		errors:     limits.NewRates(l.ErrorsPerSecond, int(2*l.ErrorsPerSecond)),
@@ -68,7 +95,7 @@ func (c *call) begin() error {
 }
 
 // take waits for a turn of a party at something shared, and keeps it until the response is sent. what describes the request in the error.
-func (c *call) take(of *limits.Turns, party, what string) error {
+func (c *call) take(of turns, party, what string) error {
 	release, err := c.turn(c.req.Context(), of, party, what)
 	if err == nil {
 		c.turns = append(c.turns, release)
@@ -77,24 +104,24 @@ func (c *call) take(of *limits.Turns, party, what string) error {
 }
 
 // turn waits for a turn of a party at something shared. It ends the request's computation first.
-func (c *call) turn(ctx context.Context, of *limits.Turns, party, what string) (release func(), err error) {
+func (c *call) turn(ctx context.Context, of turns, party, what string) (release func(), err error) {
 	c.endComputation()
 	return acquire(ctx, of, party, what)
 }
 
-func acquire(ctx context.Context, of *limits.Turns, party, what string) (release func(), err error) {
+func acquire(ctx context.Context, of turns, party, what string) (release func(), err error) {
 	release, err = of.Acquire(ctx, party)
 	if errors.Is(err, limits.ErrBusy) || errors.Is(err, context.DeadlineExceeded) {
-		return nil, tooMany(what)
+		return nil, tooMany(of.limit, what)
 	}
 	return release, err
 }
 
 // tooMany returns the error for a request that gets no turn.
-func tooMany(what string) error {
+func tooMany(limit, what string) error {
 	e := model.Errorf(model.Unavailable, "too many %s run at the same time; nothing was done: wait for the responses to some of them, and try again after the time in Retry-After", what)
 	e.RetryAfter = time.Second
-	return &statusError{http.StatusTooManyRequests, e}
+	return limitReached(limit, e)
 }
 
 // isTooMany reports whether a request got no turn, or has used up a quota.
@@ -115,7 +142,7 @@ func (c *call) chargeAccount() error {
 	}
 	e := model.Errorf(model.Unavailable, "this account has sent this request too often; nothing was done: try again after the time in Retry-After")
 	e.RetryAfter = wait
-	return &statusError{http.StatusTooManyRequests, e}
+	return limitReached("accountWrites", e)
 }
 
 // Sizes of bodies and responses in bytes.
@@ -175,7 +202,7 @@ func (c *call) holdBytes(n int) error {
 	}
 	bytes := c.srv.shares.bytes
 	if !bytes.Take(n, path...) {
-		return tooMany("large requests and responses of this organization or caller")
+		return tooMany("requestBytes", "large requests and responses of this organization or caller")
 	}
 	c.turns = append(c.turns, func() { bytes.Add(-n, path...) })
 	return nil

@@ -1,7 +1,6 @@
 package api
 
 import (
-	"net/http"
 	"sync"
 	"time"
 
@@ -20,12 +19,9 @@ const usageStep = 1 << 20
 func quotaEndpoints() map[string]endpoint {
 	return map[string]endpoint{
 		"quota.show": reading(auth.Read, noSecrets, func(_ *call, r state.Reader, at scope) (any, error) {
-			doc := orchestrate.DescribeQuota(r, at.org)
-			if !at.role.May(auth.ReadSecret) { // the length of a rendered file may depend on a secret
-				doc.Used.Bytes = (doc.Used.Bytes + usageStep - 1) / usageStep * usageStep
-			}
-			return doc, nil
+			return quotaSeenAt(r, at), nil
 		}),
+		"metrics.show": reading(auth.SeeName, noSecrets, organizationMetrics),
 		"quotas.list": {site: true, secrets: noSecrets, read: func(_ *call, r state.Reader, _ scope) (any, error) {
 			docs := []model.QuotaUse{}
 			for _, o := range lookup.Organizations(r) {
@@ -60,6 +56,15 @@ func quotaEndpoints() map[string]endpoint {
 	}
 }
 
+// quotaSeenAt returns the quota of an organization and its use, as a member may see them.
+func quotaSeenAt(r state.Reader, at scope) model.QuotaUse {
+	doc := orchestrate.DescribeQuota(r, at.org)
+	if !at.role.May(auth.ReadSecret) { // the length of a rendered file may depend on a secret
+		doc.Used.Bytes = (doc.Used.Bytes + usageStep - 1) / usageStep * usageStep
+	}
+	return doc
+}
+
 // charge counts a request once in its organization's quota. If the quota is used up, the error says when to try again.
 func (c *call) charge(r state.Reader, orgID string) error {
 	if c.charged != "" {
@@ -70,7 +75,7 @@ func (c *call) charge(r state.Reader, orgID string) error {
 	if wait > 0 {
 		e := model.Errorf(model.Unavailable, "the organization's quota for %s is %d, and is used up for now: try again after the time in Retry-After", name, limit)
 		e.RetryAfter = wait
-		return &statusError{http.StatusTooManyRequests, e}
+		return limitReached(name, e)
 	}
 	c.charged = orgID
 	return nil

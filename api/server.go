@@ -134,6 +134,9 @@ type Config struct {
 	// Limits bounds what callers may use of this node. The zero value means limits.Default.
 	Limits limits.Limits
 
+	// Observer counts requests; nil: nothing is counted.
+	Observer Observer
+
 	// Views computes views. With the zero value they return 501.
 	Views views.Runner
 }

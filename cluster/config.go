@@ -55,6 +55,7 @@ type Config struct {
 	APICertExpires func() time.Time
 	Now            func() time.Time // the machine's clock; nil: time.Now
 	Disk           Disk             // when the disk counts as nearly full
+	Observer       Observer         // may be nil
 	BeforeWrite    func()           // called before each write to the raft log, from raft's goroutines; for tests
 }
 

@@ -3,6 +3,7 @@ package cluster
 import (
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -15,6 +16,7 @@ type electionLog struct {
 	mu    sync.Mutex
 	term  uint64 // the last one with a leader; 0: none since the start of this node
 	begun []time.Time
+	total atomic.Uint64 // also those before ElectionsWindow
 }
 
 // observe records that a term has a leader.
@@ -23,6 +25,7 @@ func (l *electionLog) observe(term uint64, now time.Time) {
 	defer l.mu.Unlock()
 	if l.term != 0 && term > l.term {
 		l.begun = append(l.recent(now), now)
+		l.total.Add(1)
 	}
 	l.term = max(l.term, term)
 }

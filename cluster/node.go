@@ -143,6 +143,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 	}
 	n.reads = &sharedRequest{send: n.requestReadIndex}
 	n.commits = newCommitQueue(n.raft, n.now, n.cfg.Timing.QueueBytes)
+	n.commits.observer = n.cfg.Observer
 	n.rpc = newRPC(n.mux, n.handleRequest, n.cfg.Timing.QueueBytes, n.log)
 	n.membership.Store(membershipOf(n.Local()))
 	n.authorizing.Store(true)
@@ -259,9 +260,13 @@ func newMachine(given []state.TableDef, o state.Options, log *slog.Logger, fatal
 // openStorage opens the raft log and the snapshots of a node. failed is called when the node must stop. Run it
 // within storage.Guard.
 func openStorage(cfg Config, log hclog.Logger, failed func(error)) (*storage.Storage, error) {
+	var synced func(time.Duration)
+	if cfg.Observer != nil {
+		synced = cfg.Observer.Synced
+	}
 	return storage.Open(storage.Options{
 		Dir: filepath.Join(cfg.DataDir, "raft"), Store: cfg.RaftStore, SegmentBytes: cfg.Timing.SegmentBytes,
-		SlowWrite: cfg.Timing.SlowWrite, Reserve: cfg.Disk.Reserve, BeforeWrite: cfg.BeforeWrite, Failed: failed, Logger: log,
+		SlowWrite: cfg.Timing.SlowWrite, Reserve: cfg.Disk.Reserve, BeforeWrite: cfg.BeforeWrite, Synced: synced, Failed: failed, Logger: log,
 	})
 }
 

@@ -4012,6 +4012,13 @@ func (c *Client) GetSchedule(ctx context.Context, org string, opts ...Option) (s
 	return result[spec.Schedule](ctx, c.request("schedule.show", "", opts, org))
 }
 
+// GetMetrics returns gauges of the hosts, changes, rollouts and quota of an organization, in the text format of Prometheus.
+//
+//	GET /organizations/{org}/metrics
+func (c *Client) GetMetrics(ctx context.Context, org string, opts ...Option) ([]byte, error) {
+	return result[[]byte](ctx, c.request("metrics.show", "", opts, org))
+}
+
 // GetOwnQuota returns the quota of an organization and its use, to its members.
 //
 //	GET /organizations/{org}/quota

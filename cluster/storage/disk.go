@@ -11,8 +11,9 @@ const slowWriteMemory = 30 * time.Second
 
 // DiskMonitor tracks a disk's free space and how long writes to the log take.
 type DiskMonitor struct {
-	slow     time.Duration // a longer write is slow
-	reserve  int64         // free bytes below which the disk is nearly full; 0: NearlyFull decides
+	slow     time.Duration            // a longer write is slow
+	reserve  int64                    // free bytes below which the disk is nearly full; 0: NearlyFull decides
+	synced   func(took time.Duration) // may be nil
 	begin    time.Time
 	writing  atomic.Int64              // start of the current write, since begin; 0: none
 	lastSlow atomic.Pointer[slowWrite] // the last slow one
@@ -30,7 +31,11 @@ func (w *DiskMonitor) time(f func() error) error {
 	w.writing.Store(int64(began))
 	err := f()
 	w.writing.Store(0)
-	if took := time.Since(w.begin) - began; took > w.slow {
+	took := time.Since(w.begin) - began
+	if w.synced != nil {
+		w.synced(took)
+	}
+	if took > w.slow {
 		w.lastSlow.Store(&slowWrite{time.Now(), took})
 	}
 	return err

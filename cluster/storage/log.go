@@ -40,13 +40,14 @@ var ErrDamaged = errors.New("the raft log on disk is damaged: " + RepairAdvice)
 
 // Options configure where and how a node stores its log.
 type Options struct {
-	Dir          string        // the node's raft directory
-	Store        string        // Bolt or WAL
-	SegmentBytes int           // size of each file of WAL
-	SlowWrite    time.Duration // see DiskMonitor
-	Reserve      int64         // see DiskMonitor
-	BeforeWrite  func()        // called before each write; may be nil
-	Failed       func(error)   // called when a write has failed or an entry is damaged; the node must then stop
+	Dir          string                   // the node's raft directory
+	Store        string                   // Bolt or WAL
+	SegmentBytes int                      // size of each file of WAL
+	SlowWrite    time.Duration            // see DiskMonitor
+	Reserve      int64                    // see DiskMonitor
+	Synced       func(took time.Duration) // called after each write of entries; may be nil
+	BeforeWrite  func()                   // called before each write; may be nil
+	Failed       func(error)              // called when a write has failed or an entry is damaged; the node must then stop
 	Logger       hclog.Logger
 }
 
@@ -139,7 +140,7 @@ func Open(o Options) (*Storage, error) {
 	if err != nil {
 		return nil, err
 	}
-	l := &Log{store: store, opt: o, disk: &DiskMonitor{slow: o.SlowWrite, reserve: o.Reserve, begin: time.Now()}, newestSnapshot: &snapshots.newest}
+	l := &Log{store: store, opt: o, disk: &DiskMonitor{slow: o.SlowWrite, reserve: o.Reserve, synced: o.Synced, begin: time.Now()}, newestSnapshot: &snapshots.newest}
 	s := &Storage{Log: l, Snapshots: snapshots, Disk: l.disk}
 	if l.mark, err = openEndMark(filepath.Join(o.Dir, "last")); err == nil {
 		err = l.check()

@@ -141,7 +141,7 @@ func TestPrintedSettingsStart(t *testing.T) {
 			}
 		}
 		config := textFile(t, "muster.yaml", strings.ReplaceAll(b.Text, "/etc/muster/", dir+"/"))
-		n := newNode(t, "n1", "--config", config).start()
+		n := newNode(t, "n1", "--config", config, "--admin-listen", loopback+":0").start()
 		poll.Until(t, fmt.Sprintf("a node with the settings of %s", b), func() bool {
 			select {
 			case <-n.ended:

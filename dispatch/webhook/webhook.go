@@ -30,13 +30,20 @@ type Mailer interface {
 	SendAll(ctx context.Context, id string, to []string, subject, text string) error
 }
 
-// Config configures a Duty. Mail and Limits are optional.
+// Observer counts attempts. It must be safe for concurrent use.
+type Observer interface {
+	Delivered(ok bool)
+}
+
+// Config configures a Duty. Mail, Limits and Observer are optional.
 type Config struct {
 	Store  Store
 	Sender *Sender
 	Mail   Mailer // nil: sending mail fails with an explanation
 	Log    *slog.Logger
 	Limits limits.Limits // the zero value means limits.Default
+
+	Observer Observer
 }
 
 // Limits of frequent messages.
@@ -211,6 +218,9 @@ func (d *Duty) deliver(ctx context.Context, m *notify.Message) {
 	}
 	if ctx.Err() != nil && rec.Error != "" {
 		return
+	}
+	if d.cfg.Observer != nil {
+		d.cfg.Observer.Delivered(rec.Error == "")
 	}
 	jitter := rand.Float64()
 	err := d.cfg.Store.Update(ctx, func(tx *state.Tx) error {

@@ -36,6 +36,17 @@ func (v Viewer) Get(id string) (*model.RolloutRow, error) {
 	return nil, model.Errorf(model.NotFound, "there is no such rollout: use an id from muster rollout list, or the header X-Muster-Rollout of a write")
 }
 
+// CountActive counts by state the visible rollouts for which the leader has work. Plain writes are not among them.
+func (v Viewer) CountActive() map[model.RolloutState]int {
+	counts := map[model.RolloutState]int{}
+	for _, ro := range state.List[model.RolloutRow](v.State, model.ActiveRolloutsOf(v.OrgID)) {
+		if s, visible := v.visible(v.load(ro)); visible {
+			counts[s.state()]++
+		}
+	}
+	return counts
+}
+
 // load returns a rollout with its hosts, including the selected ones that have no row yet.
 func (v Viewer) load(ro *model.RolloutRow) status {
 	s := load(v.State, ro)

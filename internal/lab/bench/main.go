@@ -26,7 +26,7 @@ func main() {
 		os.Exit(childMain(os.Args[2:]))
 	}
 	var o options
-	only := flag.String("only", "", "sections to run, separated by commas: "+strings.Join(names(sections()), ", ")+"; empty runs all but converge and fleet")
+	only := flag.String("only", "", "sections to run, separated by commas: "+strings.Join(names(sections()), ", ")+"; empty runs all but converge, fleet and metrics")
 	flag.StringVar(&o.store, "store", storeWAL, "Raft's log store, on both sides: "+storeWAL+" or "+storeBolt)
 	flag.StringVar(&o.out, "out", "bench/results.json", "file for the results, one JSON object a line")
 	flag.StringVar(&o.bin, "bin", "bin", "directory with the built programs")
@@ -89,7 +89,7 @@ type expectedRow struct {
 }
 
 func sections() []section {
-	return []section{commitsSection(), restSection(), failoverSection(), planningSection(), agentSection(), convergeSection(), listsSection()}
+	return []section{commitsSection(), restSection(), failoverSection(), planningSection(), agentSection(), convergeSection(), listsSection(), metricsSection()}
 }
 
 func find(name string) (section, bool) {

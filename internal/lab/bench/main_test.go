@@ -26,7 +26,7 @@ func TestMain(m *testing.M) {
 
 func TestChooseSections(t *testing.T) {
 	o := options{store: storeWAL}
-	if err := o.choose(""); err != nil || len(o.sections) != len(sections())-2 { // all but converge and fleet
+	if err := o.choose(""); err != nil || len(o.sections) != len(sections())-3 { // all but converge, fleet and metrics
 		t.Errorf("all: %d sections, %v", len(o.sections), err)
 	}
 	if err := o.choose("agent,commits"); err != nil || len(o.sections) != 2 || o.sections[0].name != "agent" {

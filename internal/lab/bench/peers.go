@@ -49,11 +49,15 @@ const loadOrg = "load"
 
 // StartMuster starts Muster and prepares it for the load generator.
 func StartMuster(ctx context.Context, bin, dir string, args ...string) (*Muster, error) {
-	s, err := site.Start(ctx, site.Config{Bin: bin, Dir: dir, Nodes: 3, Args: args})
+	return startMusterWith(ctx, site.Config{Bin: bin, Dir: dir, Args: args})
+}
+
+func startMusterWith(ctx context.Context, cfg site.Config) (*Muster, error) {
+	s, err := site.Start(ctx, cfg)
 	if err != nil {
 		return nil, err
 	}
-	p := &Muster{Site: s, keyFile: filepath.Join(dir, "application-key")}
+	p := &Muster{Site: s, keyFile: filepath.Join(cfg.Dir, "application-key")}
 	if err := p.prepare(ctx); err != nil {
 		return nil, errors.Join(err, s.Stop())
 	}

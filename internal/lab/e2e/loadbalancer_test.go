@@ -88,7 +88,7 @@ func rabbitMQ(t *testing.T, n *guest.Network, cfg site.Config) (*rig, string) {
 	cfg.BusPasswordFile = rabbittest.PasswordFile(t)
 	r := startSite(t, cfg)
 	b := rabbittest.StartAt(t, rabbittest.Options{
-		Host: n.Address, Port: ports[0], Prefix: cfg.Prefix, Auth: "http://" + r.site.Nodes[0].HTTP + "/bus/auth",
+		Host: n.Address, Port: ports[0], Prefix: cfg.Prefix, Auth: "http://" + r.site.Nodes[0].Admin + "/bus/auth",
 	})
 	return r, " --bus " + b.AgentURL
 }

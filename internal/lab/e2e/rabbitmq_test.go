@@ -77,7 +77,7 @@ func TestRabbitMQLostMidChange(t *testing.T) {
 	r := &killRig{rig: startSite(t, site.Config{
 		Nodes: 1, Bus: fmt.Sprintf("amqp://orchestrator@127.0.0.1:%d", ports[0]), BusPasswordFile: rabbittest.PasswordFile(t),
 	})}
-	b := rabbittest.StartAt(t, rabbittest.Options{Port: ports[0], Auth: "http://" + r.site.Nodes[0].HTTP + "/bus/auth"})
+	b := rabbittest.StartAt(t, rabbittest.Options{Port: ports[0], Auth: "http://" + r.site.Nodes[0].Admin + "/bus/auth"})
 	a, err := r.site.StartAgent(site.AgentConfig{
 		Host: "victim", TokenFile: r.enrolToken(1), Root: filepath.Join(r.dir, "root"), Buses: []string{b.AgentURL},
 	})

@@ -315,7 +315,7 @@ func TestStreamsWorkWithRabbitMQOnceAgentsReachANode(t *testing.T) {
 		Bus: fmt.Sprintf("amqp://orchestrator@%s:%d", hypervisor.Address, ports[0]), BusPasswordFile: rabbittest.PasswordFile(t),
 	})
 	node := s.site.Nodes[0]
-	broker := rabbittest.StartAt(t, rabbittest.Options{Host: hypervisor.Address, Port: ports[0], Prefix: r.Prefix(), Auth: "http://" + node.HTTP + "/bus/auth"})
+	broker := rabbittest.StartAt(t, rabbittest.Options{Host: hypervisor.Address, Port: ports[0], Prefix: r.Prefix(), Auth: "http://" + node.Admin + "/bus/auth"})
 	s.startAgent("qemu:///system", broker.AgentURL)
 	s.refused("muster platform machines hv1", "--public-stream-url")
 	restartWith := func(address string) {

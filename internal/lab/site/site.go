@@ -34,6 +34,7 @@ type Config struct {
 	Bus             string   // broker in place of the embedded hubs: passed as --bus
 	BusPasswordFile string   // passed as --bus-password-file
 	Args            []string // more arguments for each node
+	Admin           bool     // nodes get --admin-listen; they always do with Bus
 	Debug           bool     // nodes log at debug
 	// Dial connects this process to the nodes; nil uses net.Dialer. A site in a network namespace needs it.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
@@ -64,6 +65,7 @@ type Node struct {
 	Cluster string
 	Gossip  string
 	BusAddr string
+	Admin   string // host:port of --admin-listen, or ""
 	join    bool
 }
 
@@ -100,12 +102,12 @@ func Start(ctx context.Context, cfg Config) (*Site, error) {
 	if cfg.Prefix != nil || cfg.Place != nil {
 		host = "127.0.0.1" // the address may exist only in the namespace, where all ports are free
 	}
-	ports, err := freeport.Take(host, 4*cfg.Nodes)
+	ports, err := freeport.Take(host, 5*cfg.Nodes)
 	if err != nil {
 		return nil, err
 	}
 	for i := range cfg.Nodes {
-		n, err := s.newNode(i, ports[4*i:4*i+4])
+		n, err := s.newNode(i, ports[5*i:5*i+5])
 		if err != nil {
 			return nil, err
 		}
@@ -135,6 +137,10 @@ func (s *Site) newNode(i int, ports []int) (*Node, error) {
 		"--http", n.HTTP, "--cluster", n.Cluster, "--gossip", n.Gossip, "--bus-listen", n.BusAddr, "--advertise", place.Host)
 	if n.join {
 		argv = append(argv, "--join", s.Nodes[0].Cluster, "--token-file", s.joinToken())
+	}
+	if s.cfg.Admin || s.cfg.Bus != "" {
+		n.Admin = at(4)
+		argv = append(argv, "--admin-listen", n.Admin)
 	}
 	if s.cfg.Bus != "" {
 		argv = append(argv, "--bus", s.cfg.Bus)

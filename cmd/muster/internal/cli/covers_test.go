@@ -219,6 +219,7 @@ func hostLines(lines map[string]string, file string) {
 func siteLines(lines map[string]string, file string) {
 	for row, line := range map[string]string{
 		"access.set": "organization reset-access x", "tree.settings.list": "setting tree", "quota.show": "organization quota mine",
+		"metrics.show":            "organization metrics x",
 		"platforms.machines.list": "platform machines x", "host.machine.adopt": "machine adopt h x -E e",
 		"platforms.dhcp.show": "platform show x --dhcp", "platforms.images.show": "platform images x", "platforms.driver.image_parameters.show": "platform image-parameters x",
 		"distributions.lock": "distribution lock x", "distributions.unlock": "distribution unlock x",

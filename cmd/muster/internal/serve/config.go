@@ -31,6 +31,7 @@ type config struct {
 	RaftStore                      string
 	RaftMultiplier                 int
 	LogLevel, Pprof                string
+	AdminListen                    string
 	SnapshotEvery, SnapshotAge     time.Duration
 	SnapshotKeep                   int
 	SnapshotDir                    string
@@ -98,6 +99,8 @@ func (c *config) define(s *settings) {
 	s.address(&c.Cluster, "cluster", ":8001", "address of the port between nodes (mutual TLS)")
 	s.address(&c.Gossip, "gossip", ":8002", "address of the gossip between nodes (TCP and UDP, encrypted)")
 	s.address(&c.BusListen, "bus-listen", ":5671", "address at which agents reach this node's embedded hub (AMQP over TLS)")
+	s.StringVar(&c.AdminListen, "admin-listen", "", adminListenHelp)
+	s.check(c.checkAdminListen)
 	s.StringVar(&c.Bus, "bus", "", "use this broker in place of the embedded hubs: amqp://user@host:5672/vhost or amqps://...")
 	s.StringVar(&c.BusPassword, "bus-password-file", "", "`file` with the password for --bus")
 	s.StringVar(&c.Advertise, "advertise", "", "host name, or address, under which other nodes reach this one; a name also holds when addresses change (default: found by looking at the interfaces)")

@@ -39,12 +39,13 @@ import (
 
 // duties are the background tasks of the leader. They may start before cluster.Open has returned, so they wait for the node.
 type duties struct {
-	cfg    config
-	log    *slog.Logger
-	opened <-chan *cluster.Node // closed once node is set
-	node   atomic.Pointer[cluster.Node]
-	relay  *agentRelay
-	fleet  fleet.Index // shared with the API
+	cfg     config
+	log     *slog.Logger
+	opened  <-chan *cluster.Node // closed once node is set
+	node    atomic.Pointer[cluster.Node]
+	relay   *agentRelay
+	metrics *metrics
+	fleet   fleet.Index // shared with the API
 
 	streams *stream.Switch // set before opened is closed
 
@@ -82,6 +83,7 @@ func (d *duties) list() []cluster.NamedDuty {
 		{Name: "changes", Run: d.cleanChanges},
 		{Name: "backups", Run: d.onNode(d.uploadBackups)},
 		{Name: "webhooks", Run: d.webhooks},
+		{Name: "metrics", Run: d.onNode(d.metrics.countChanges)},
 	}
 }
 
@@ -299,7 +301,7 @@ func (d *duties) hubs(n *cluster.Node) (func() []dispatch.Hub, error) {
 		if err != nil {
 			return nil, errors.New("--bus is not an address") // the parser's error could contain a password
 		}
-		h := []dispatch.Hub{{Name: "broker", Title: "the broker " + at.Host, Remedy: "see that it runs, and check --bus, its password and the network", Config: bus.Config{URLs: []string{d.cfg.Bus}, MinBackoff: hubRetryFirst, MaxBackoff: hubRetryMost}}}
+		h := []dispatch.Hub{{Name: "broker", Title: "the broker " + at.Host, Remedy: "see that it runs, and check --bus, its password and the network", Config: bus.Config{URLs: []string{d.cfg.Bus}, TLS: d.metrics.gauges.broker.tlsConfig(), MinBackoff: hubRetryFirst, MaxBackoff: hubRetryMost}}}
 		if password := d.cfg.secrets.bus; password != nil {
 			h[0].Config.Login = func(context.Context) (string, string, error) {
 				return at.User.Username(), strings.TrimSpace(password.get()), nil

@@ -59,7 +59,7 @@ func (d *duties) webhooks(ctx context.Context, lead *cluster.Lead) error {
 			return err
 		}
 	}
-	return webhook.New(webhook.Config{Store: lead, Sender: sender, Mail: mailer, Log: d.log.With("part", "webhooks", "term", lead.Term)}).Run(ctx)
+	return webhook.New(webhook.Config{Store: lead, Sender: sender, Mail: mailer, Observer: d.metrics.observer(), Log: d.log.With("part", "webhooks", "term", lead.Term)}).Run(ctx)
 }
 
 // Logs are compacted every compactLogsEvery, and earlier once compactLogsFrom chunks are uncompressed: these take memory on each

@@ -20,7 +20,6 @@ import (
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/dispatch"
 	"github.com/muster-hq/muster/dispatch/bus"
-	"github.com/muster-hq/muster/dispatch/bus/rabbitauth"
 	"github.com/muster-hq/muster/dispatch/hub"
 	"github.com/muster-hq/muster/dispatch/webhook"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
@@ -35,6 +34,9 @@ type server struct {
 	httpLn   net.Listener
 	busLn    net.Listener
 	http     *http.Server
+	admin    *http.Server // nil without --admin-listen
+	metrics  *metrics
+	busAuth  atomic.Pointer[http.Handler]
 	pair     *certPair // nil: plain HTTP
 	handler  atomic.Pointer[http.Handler]
 	backups  atomic.Pointer[backups]
@@ -98,6 +100,11 @@ func openServer(ctx context.Context, cfg config, log *slog.Logger) (_ *server, e
 		return nil, err
 	}
 	m.handler.Store(notReady())
+	m.busAuth.Store(notReady())
+	m.metrics = newMetrics(m)
+	if err := m.serveAdmin(); err != nil {
+		return nil, err
+	}
 	m.serveHTTP()
 	go m.reloadFiles()
 	if cfg.Join != "" && cfg.joining != nil {
@@ -111,7 +118,7 @@ func openServer(ctx context.Context, cfg config, log *slog.Logger) (_ *server, e
 
 // serveHTTP serves the REST API until shutdown. Without a core it returns 503.
 func (m *server) serveHTTP() {
-	m.http = api.NewHTTPServer(http.HandlerFunc(m.serve), m.log)
+	m.http = api.NewHTTPServer(withoutAdminPaths(http.HandlerFunc(m.serve)), m.log)
 	go func() {
 		if err := m.serveOn(); !errors.Is(err, http.ErrServerClosed) {
 			m.end(fmt.Errorf("the REST API stopped: %w", err))
@@ -168,6 +175,9 @@ func listen(addr, flag, whom string) (net.Listener, error) {
 }
 
 func (m *server) closePorts() {
+	if m.admin != nil {
+		m.admin.Close()
+	}
 	for _, ln := range []net.Listener{m.httpLn, m.busLn} {
 		if ln != nil {
 			ln.Close()
@@ -249,7 +259,7 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 	opened := make(chan *cluster.Node, 1)
 	fresh := !m.cfg.isMember()
 	duties := newDuties(m.cfg, m.log, opened)
-	duties.installs = m.installs
+	duties.installs, duties.metrics = m.installs, m.metrics
 	var hubs atomic.Pointer[hub.Hub]
 	autopilot := m.cfg.Autopilot
 	autopilot.KeepDead = !m.cfg.RemoveDead
@@ -258,7 +268,7 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 		GossipAddr: m.cfg.Gossip, GossipAdvertise: m.cfg.advertised(m.cfg.Gossip), APIAddr: m.cfg.advertised(m.httpLn.Addr().String()),
 		Version: m.cfg.version, Tables: orchestrate.Tables(), Bootstrap: boot, Duties: duties.list(), HandleQuery: duties.answer, Log: m.log.With("part", "cluster"), RaftStore: m.cfg.RaftStore,
 		Autopilot: autopilot, Timing: cluster.Timing{Multiplier: m.cfg.RaftMultiplier}, CertLife: m.cfg.CertificateLife, GossipKeyLife: m.cfg.GossipKeyLife, Detail: func() string { return busState(hubs.Load(), m.cfg.Bus) },
-		Warnings: m.warnings, APICertExpires: m.pair.expires, HandleMemberQuery: m.answerMember,
+		Warnings: m.warnings, APICertExpires: m.pair.expires, HandleMemberQuery: m.answerMember, Observer: m.metrics.observer(),
 	})
 	if err != nil {
 		return nil, err
@@ -287,7 +297,7 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 		Hooks: webhook.NewSender(allow), Agents: agentAPI{n}, AgentBinary: dispatch.NewBinaries(m.cfg.AgentPackages).Find,
 		LiveOutput:  agentAPI{n}.live,
 		Discovery:   discoveryAPI{n, m.cfg.enrolTokens(), installs},
-		InstallLine: installs.line, Views: views.OwnProgram(), Fleet: &duties.fleet,
+		InstallLine: installs.line, Views: views.OwnProgram(), Fleet: &duties.fleet, Observer: m.metrics.observer(),
 		Machines: machines, Platforms: machines, Consoles: consoleAPI{machines, n}, Sessions: sessions,
 		Ready: func(context.Context) error { return m.ready(n) }, Leads: n.IsLeader, Age: n.Age, Stop: m.stopping(run), PublicURL: m.cfg.PublicURL,
 	})
@@ -295,8 +305,8 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 		return nil, errors.Join(err, c.shutdown(ctx))
 	}
 	iso := &bootISO{cfg: m.cfg, machines: machines}
-	h := withBusAuth(installs.handler(iso.handler(withWeb(rest.Handler(), m.cfg.UIDir))), http.StripPrefix("/bus/auth", rabbitauth.Handler(policy, m.log.With("part", "bus"))))
-	m.handler.Store(&h)
+	m.handler.Store(new(installs.handler(iso.handler(withWeb(rest.Handler(), m.cfg.UIDir)))))
+	c.wg.Go(m.attachAdmin(run, n, policy))
 	kept := newBackups(m.cfg, n, m.log.With("part", "snapshots"))
 	m.backups.Store(kept)
 	c.wg.Go(func() { kept.run(run) })
@@ -325,18 +335,6 @@ func (m *server) stopping(core context.Context) context.Context {
 	ctx, cancel := context.WithCancel(core)
 	context.AfterFunc(m.run, cancel)
 	return ctx
-}
-
-// withBusAuth routes the authentication requests of an external broker. An http.ServeMux would clean paths by redirecting, which the
-// published client does not follow (contract section 1.1).
-func withBusAuth(rest, bus http.Handler) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if strings.HasPrefix(r.URL.Path, "/bus/auth/") {
-			bus.ServeHTTP(w, r)
-			return
-		}
-		rest.ServeHTTP(w, r)
-	})
 }
 
 // serve runs a server of the core until ctx ends. If it fails before, the node stops.

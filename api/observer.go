@@ -1,0 +1,81 @@
+package api
+
+import (
+	"errors"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// Observer counts requests. It must return at once, and be safe for concurrent use.
+type Observer interface {
+	// Answered is called once for each request, after its response was sent.
+	Answered(r Answered)
+}
+
+// Answered describes a request and its response. Its strings come from fixed lists, never from the client.
+type Answered struct {
+	Group       string // first word of the route's name; "none" if no route has the path
+	Status      int
+	Read        bool          // the method only reads
+	Waited      bool          // it waited for changes or was a stream, so Took is not the server's speed
+	Took        time.Duration //
+	Limit       string        // the limit that refused it, or ""
+	Unsupported bool          // the route is not built
+	Abandoned   bool          // the client disconnected before the response
+}
+
+// observe reports the request to the Observer, if there is one.
+func (c *call) observe(status int, err error) {
+	to := c.srv.cfg.Observer
+	if to == nil {
+		return
+	}
+	r := Answered{
+		Group: "none", Status: status, Read: c.isRead(), Took: time.Since(c.began), Unsupported: status == http.StatusNotImplemented,
+		Waited:    c.wait > 0 || c.endpoint.webSocket || c.endpoint.ownWait || c.route.Response.Stream || c.wantsStream(),
+		Abandoned: err != nil && c.conn.Err() != nil,
+	}
+	if c.route.Name != "" {
+		r.Group, _, _ = strings.Cut(c.route.Name, ".")
+	}
+	if e, ok := errors.AsType[*limitError](err); ok {
+		r.Limit = e.limit
+	}
+	to.Answered(r)
+}
+
+// organizationName returns the name of the organization that the request is about, or "".
+func (c *call) organizationName() string {
+	if name, ok := c.params["org"]; ok || c.charged == "" {
+		return model.CutText(name, maxLoggedPath)
+	}
+	if org, ok := state.Get[model.OrganizationRow](c.srv.cfg.Store.Local(), c.charged); ok { // of a one-time address
+		return org.Name
+	}
+	return ""
+}
+
+// traceID returns the trace id of a traceparent header of W3C Trace Context, or "" if the header is not valid.
+func traceID(header string) string {
+	const length = 55 // VERSION-TRACE-PARENT-FLAGS; versions after 00 may have more fields
+	if len(header) < length || len(header) > length && (header[:2] == "00" || header[length] != '-') {
+		return ""
+	}
+	fields := strings.Split(header[:length], "-")
+	if len(fields) != 4 {
+		return ""
+	}
+	for i, digits := range []int{2, 32, 16, 2} {
+		if len(fields[i]) != digits || strings.Trim(fields[i], "0123456789abcdef") != "" {
+			return ""
+		}
+	}
+	if fields[0] == "ff" || strings.Trim(fields[1], "0") == "" || strings.Trim(fields[2], "0") == "" {
+		return ""
+	}
+	return fields[1]
+}

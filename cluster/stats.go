@@ -1,0 +1,39 @@
+package cluster
+
+import (
+	"time"
+
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// Observer receives the durations of a node's writes. Its methods must return at once, and be safe for concurrent use.
+type Observer interface {
+	// Committed is called on the leader with the time from proposing a commit until it was applied there.
+	Committed(took time.Duration)
+	// Synced is called with the time that it took to write a batch of entries to the log and to flush it.
+	Synced(took time.Duration)
+}
+
+// Stats are what a node knows without asking others.
+type Stats struct {
+	LeaderChanges uint64               // seen since the node was opened
+	Certificates  map[string]time.Time // when each kind expires
+	Keys          map[string]time.Time // when each kind was created; a kind that is not known yet is missing
+}
+
+// Stats returns the node's present numbers. It works without a leader.
+func (n *Node) Stats() Stats {
+	id, view := n.id.Identity(), n.Local()
+	s := Stats{
+		LeaderChanges: n.elections.total.Load(),
+		Certificates:  map[string]time.Time{"node": id.Expires(), "ca": id.CA.NotAfter},
+		Keys:          map[string]time.Time{},
+	}
+	if since := state.ClusterKeysOf(view).Since; !since.IsZero() {
+		s.Keys["cluster"] = since
+	}
+	if ring, err := getSealed[gossipRing](view, gossipRingKey); err == nil {
+		s.Keys["gossip"] = ring.Since
+	}
+	return s
+}

@@ -1,0 +1,154 @@
+package serve
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/muster-hq/muster/cluster"
+	"github.com/muster-hq/muster/cluster/storage"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// gauges is a collector that reads the server's status when it is scraped, and keeps no values. So a node that no longer leads has none
+// of the leader's gauges.
+type gauges struct {
+	server  *server
+	descs   map[string]*prometheus.Desc  // by name without muster_
+	node    atomic.Pointer[cluster.Node] // nil while the server has no core
+	broker  peerExpiry
+	overdue atomic.Value // id of the change that was logged last
+}
+
+func newGauges(m *server) *gauges {
+	g := &gauges{server: m, descs: map[string]*prometheus.Desc{}}
+	define := func(name, help string, labels ...string) {
+		g.descs[name] = prometheus.NewDesc("muster_"+name, help, labels, nil)
+	}
+	define("build_info", "Always 1, with the version of this node.", "version")
+	define("cluster_has_leader", "1 if this node knows a leader.")
+	define("cluster_is_leader", "1 if this node leads.")
+	define("cluster_failure_tolerance", "Voters that may still fail without the loss of the majority.")
+	define("cluster_leader_changes_total", "Elections that this node has seen.")
+	define("raft_applied_index", "Index of the last log entry that this node has applied.")
+	define("disk_free_bytes", "Free space on the disk of the data directory.")
+	define("disk_size_bytes", "Size of the disk of the data directory.")
+	define("bus_up", "1 if the leader can send through the broker, or through at least one embedded hub.")
+	define("agents", "Enrolled agents by state.", "state")
+	define("change_oldest_due_seconds", "Longest time for which a change could have begun on a connected agent, and has not.")
+	define("backup_last_success_timestamp_seconds", "When the last backup succeeded, or 0.", "target")
+	define("backup_interval_seconds", "Configured time between two backups.", "target")
+	define("backup_failing", "1 if the last attempt of a backup failed.", "target")
+	define("certificate_expiry_timestamp_seconds", "When a certificate expires.", "kind")
+	define("key_created_timestamp_seconds", "When the key in use was created.", "kind")
+	return g
+}
+
+// Describe implements prometheus.Collector.
+func (g *gauges) Describe(out chan<- *prometheus.Desc) {
+	for _, d := range g.descs {
+		out <- d
+	}
+}
+
+// setGauge adds a series to a scrape.
+type setGauge func(name string, value float64, labels ...string)
+
+// Collect implements prometheus.Collector.
+func (g *gauges) Collect(out chan<- prometheus.Metric) {
+	set := func(name string, value float64, labels ...string) {
+		out <- prometheus.MustNewConstMetric(g.descs[name], prometheus.GaugeValue, value, labels...)
+	}
+	m, n := g.server, g.node.Load()
+	leads := n != nil && n.IsLeader()
+	set("build_info", 1, m.cfg.version)
+	set("cluster_has_leader", oneIf(n != nil && n.HasLeader()))
+	set("cluster_is_leader", oneIf(leads))
+	if free, size, err := storage.DiskSpace(m.cfg.Data); err == nil {
+		set("disk_free_bytes", float64(free))
+		set("disk_size_bytes", float64(size))
+	}
+	if expires := m.pair.expires(); !expires.IsZero() {
+		set("certificate_expiry_timestamp_seconds", float64(expires.Unix()), "api")
+	}
+	if n == nil {
+		return
+	}
+	err := readable(func() {
+		stats := n.Stats()
+		out <- prometheus.MustNewConstMetric(g.descs["cluster_leader_changes_total"], prometheus.CounterValue, float64(stats.LeaderChanges))
+		set("raft_applied_index", float64(n.Store().AppliedIndex()))
+		for kind, expires := range stats.Certificates {
+			set("certificate_expiry_timestamp_seconds", float64(expires.Unix()), kind)
+		}
+		for kind, created := range stats.Keys {
+			set("key_created_timestamp_seconds", float64(created.Unix()), kind)
+		}
+		g.backups(set)
+		if leads {
+			g.ofLeader(n, set)
+		}
+	})
+	if err != nil {
+		m.log.Warn("some metrics are missing", "error", err)
+	}
+}
+
+func oneIf(b bool) float64 {
+	if b {
+		return 1
+	}
+	return 0
+}
+
+func (g *gauges) backups(set setGauge) {
+	for _, b := range g.server.backupTargets() {
+		var last float64
+		if at, err := model.ParseTime("time", b.Time); err == nil && !at.IsZero() {
+			last = float64(at.Unix())
+		}
+		set("backup_last_success_timestamp_seconds", last, b.Target)
+		set("backup_interval_seconds", float64(b.EverySeconds), b.Target)
+		set("backup_failing", oneIf(b.Error != ""), b.Target)
+	}
+}
+
+// overdueAfter is how long a change is due before the log names its host. It is the threshold of the alert.
+const overdueAfter = 5 * time.Minute
+
+// ofLeader sets the gauges that describe the whole cluster.
+func (g *gauges) ofLeader(n *cluster.Node, set setGauge) {
+	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
+	defer cancel()
+	if status, err := n.Status(ctx); err == nil {
+		set("cluster_failure_tolerance", float64(status.FailureTolerance))
+	}
+	if expires := g.broker.first.Load(); expires != nil {
+		set("certificate_expiry_timestamp_seconds", float64(expires.Unix()), "broker")
+	}
+	view := n.Local()
+	set("bus_up", oneIf(!agents.Bus(view).Down))
+	census := agents.TakeCensus(view)
+	set("agents", float64(census.Online), "online")
+	set("agents", float64(census.Offline), "offline")
+	var due time.Duration
+	if c := census.OldestDue; c != nil {
+		if due = max(time.Since(census.DueSince), 0); due > overdueAfter && g.overdue.Swap(c.ID) != c.ID {
+			g.logOverdue(view, c, due)
+		}
+	}
+	set("change_oldest_due_seconds", due.Seconds())
+}
+
+// logOverdue names what labels must not: the organization and the host.
+func (g *gauges) logOverdue(r state.Reader, c *model.Change, due time.Duration) {
+	org, hasOrg := state.Get[model.OrganizationRow](r, c.OrgID)
+	if host, ok := state.Get[model.HostRow](r, c.HostID); ok && hasOrg {
+		g.server.log.Warn("a change is overdue", "organization", org.Name, "host", host.Name, "change", c.OrderNum, "due", due.Round(time.Second).String(),
+			"state", agents.ChangeWaits(r, nil, c))
+	}
+}
