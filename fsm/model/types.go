@@ -115,7 +115,7 @@ func applicationKeyType() Type {
 			Example: "  muster key create ci --group users -O acme -o json\n  muster key reset ci -O acme",
 			Columns: []Column{{"NAME", "name"}, {"GROUP", "group"}, {"METHOD", "method"}, {"CREATOR", "creator"}, {"EXPIRES", "expirationDate"}, {"TOKEN", "token"}},
 			Flags: []Flag{
-				descriptionFlag(), {Name: "group", Field: "group", Help: "group whose rights the key has"}, {Name: "method", Field: "method", Help: "TOKEN or BASIC_AUTH"},
+				descriptionFlag(), {Name: "group", Field: "group", Help: "group whose rights the key has"}, {Name: "method", Field: "method", Help: "TOKEN (the default) or BASIC_AUTH"},
 				{Name: "expires", Field: "expirationDate", Help: "when it ends, like 2018-04-04T15:37:30.612+0200"},
 			},
 		},

@@ -43,6 +43,9 @@ func CreateApplicationKey(tx *state.Tx, orgID string, doc model.ApplicationKey, 
 	if _, err := lookup.OrganizationByID(tx, orgID); err != nil {
 		return none, err
 	}
+	if doc.Method == "" {
+		doc.Method = model.KeyToken
+	}
 	if doc.Method != model.KeyToken && doc.Method != model.KeyBasicAuth {
 		return none, model.Errorf(model.Invalid, "method is %q: use TOKEN or BASIC_AUTH", doc.Method)
 	}

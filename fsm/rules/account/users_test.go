@@ -149,7 +149,7 @@ func TestApplicationKeys(t *testing.T) {
 	})
 	w.do(func(tx *state.Tx) error { return account.DeleteApplicationKey(tx, w.org, "u") })
 	for text, doc := range map[string]model.ApplicationKey{
-		"method is": {Name: "x", Group: "admin"}, "group is": {Name: "x", Method: "TOKEN", Group: "root"}, "name is missing": {Method: "TOKEN", Group: "admin"},
+		"method is": {Name: "x", Method: "SMOKE", Group: "admin"}, "group is": {Name: "x", Method: "TOKEN", Group: "root"}, "name is missing": {Method: "TOKEN", Group: "admin"},
 		"expirationDate": {Name: "x", Method: "TOKEN", Group: "admin", ExpirationDate: "soon"},
 	} {
 		w.refused(model.Invalid, text, func(tx *state.Tx) error {
