@@ -151,16 +151,15 @@ func prepare(ctx context.Context, cfg Config, self peerAddr) (*identity, error) 
 	if err != nil {
 		return nil, fmt.Errorf("reading node.json: %w", err)
 	}
+	if err := checkDirectorySchema(cfg, text); err != nil {
+		return nil, err
+	}
 	b := &identity{}
 	if b.record, err = decodeRecord(text); err != nil {
 		return nil, fmt.Errorf("%s is damaged: %s: %w", path, storage.RepairAdvice, err)
 	}
 	if b.Node != cfg.Name {
 		return nil, fmt.Errorf("the data directory %s belongs to the node %q: start it under that name, or give %q a directory of its own", cfg.DataDir, b.Node, cfg.Name)
-	}
-	if b.Schema > cfg.Schema {
-		return nil, fmt.Errorf("the data directory %s has schema %d, and this software supports schemas up to %d: start %s",
-			cfg.DataDir, b.Schema, cfg.Schema, orLater(b.Version))
 	}
 	if b.id, err = pki.Load(pkiDir); err == nil {
 		b.ca, err = pki.LoadAuthority(pkiDir, b.id)

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"time"
 
@@ -51,6 +52,20 @@ func (n *Node) recordSchema(v *state.View) (time.Duration, error) {
 		return n.cfg.Timing.Reconcile, nil
 	}
 	return 0, nil
+}
+
+// checkDirectorySchema returns an error if the text of node.json has a schema that this software does not support. It reads only the
+// two fields that every schema must keep, so that a later format is not reported as damage, with the advice to delete it.
+func checkDirectorySchema(cfg Config, text []byte) error {
+	var stable struct {
+		Schema  int    `json:"schema"`
+		Version string `json:"version"`
+	}
+	if json.Unmarshal(text, &stable) == nil && stable.Schema > cfg.Schema {
+		return fmt.Errorf("the data directory %s has schema %d, and this software supports schemas up to %d: start %s",
+			cfg.DataDir, stable.Schema, cfg.Schema, orLater(stable.Version))
+	}
+	return nil
 }
 
 // checkSchema returns an error if a joining node does not support the cluster's schema.

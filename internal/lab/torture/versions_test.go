@@ -4,9 +4,12 @@ package torture
 
 import (
 	"context"
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io/fs"
+	"maps"
 	"math/rand/v2"
 	"net"
 	"net/http"
@@ -14,6 +17,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -52,12 +56,12 @@ func (u *upgrade) setBuild(i int, program string) {
 	u.must(os.Symlink(program, link))
 }
 
-// newUpgrade starts three nodes of a build that knows schema 1. The new build knows schema 2, and is otherwise
-// the same. Connections to frontAddr go to any node that accepts them, as with a load balancer.
-func newUpgrade(t *testing.T) *upgrade {
+// newUpgrade starts three nodes of a build that knows schema 1. The new build has another version and the
+// given tags. Connections to frontAddr go to any node that accepts them, as with a load balancer.
+func newUpgrade(t *testing.T, tags string) *upgrade {
 	t.Helper()
 	u := &upgrade{lab: &lab{t: t, frontAddr: "any:1"}}
-	u.old, u.new = build(t, "old", "nomsgpack"), build(t, "new", "nomsgpack,muster_schema2")
+	u.old, u.new = build(t, "old", "nomsgpack"), build(t, "new", tags)
 	for i := range u.bins {
 		u.bins[i] = t.TempDir()
 		u.setBuild(i, u.old)
@@ -128,7 +132,7 @@ func (u *upgrade) makeLeader(i int) {
 // while clients read and write. In between, nodes of both builds lead. The schema is raised only after the last
 // node was replaced; from then on the old build refuses to start.
 func TestMixedVersions(t *testing.T) {
-	newUpgrade(t).run()
+	newUpgrade(t, "nomsgpack,muster_schema2").run()
 }
 
 func (u *upgrade) run() {
@@ -195,4 +199,67 @@ func (u *upgrade) downgrade(c *clients) {
 	}
 	u.setBuild(2, u.new)
 	u.must(u.node(2).Start())
+}
+
+// TestVersionsOfOneSchemaReplaceEachOther upgrades the nodes one after the other while clients read and write, and takes one back.
+// Then that node finds a data directory in a format of the future.
+func TestVersionsOfOneSchemaReplaceEachOther(t *testing.T) {
+	u := newUpgrade(t, "nomsgpack")
+	c := newClients(u.lab, "upgrade")
+	stop := sync.OnceFunc(c.run(rand.New(rand.NewPCG(1, 2))))
+	defer stop()
+	for _, step := range []struct {
+		node          int
+		program, want string
+	}{{0, u.new, "new old old"}, {1, u.new, "new new old"}, {2, u.new, "new new new"}, {2, u.old, "new new old"}} {
+		u.must(u.node(step.node).Stop())
+		u.setBuild(step.node, step.program)
+		u.must(u.node(step.node).Start())
+		u.waitReady()
+		u.waitForWrite(c, time.Now())
+		u.waitFor("a healthy cluster of the versions "+step.want, func(ctx context.Context) (bool, error) {
+			st, err := u.site.Status(ctx)
+			var versions []string
+			for _, m := range st.Members {
+				versions = append(versions, m.Version)
+			}
+			return st.Healthy && strings.Join(versions, " ") == step.want, err
+		})
+	}
+	u.waitFor("enough operations", func(context.Context) (bool, error) {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		return len(c.all) >= 5 && len(c.acknowledged) >= 200 && c.reads.Load() >= 200 && c.writes.Load() >= 200, nil
+	})
+	stop()
+	c.check()
+	u.refuseUnknownFormat(u.node(2))
+}
+
+func (u *upgrade) refuseUnknownFormat(n *site.Node) {
+	dir := filepath.Join(n.Dir, "data")
+	u.must(n.Stop(), os.WriteFile(filepath.Join(dir, "node.json"), []byte(`{"schema": 99, "version": "7.1.0", "node": {"name": "n3"}}`), 0o600))
+	before := u.digests(dir)
+	u.must(n.Start())
+	u.waitFor("the node to end", func(context.Context) (bool, error) { return !n.Running(), nil })
+	if !strings.Contains(n.Tail(), "has schema 99, and this software supports schemas up to 1: start version 7.1.0 or later") {
+		u.t.Errorf("the node ended without naming the version that it needs:\n%s", n.Tail())
+	}
+	if after := u.digests(dir); !maps.Equal(before, after) {
+		u.t.Errorf("the refused directory was changed from\n%v to\n%v", before, after)
+	}
+}
+
+// digests returns the SHA-256 of each file below dir.
+func (u *upgrade) digests(dir string) map[string]string {
+	all := map[string]string{}
+	u.must(fs.WalkDir(os.DirFS(dir), ".", func(path string, d fs.DirEntry, err error) error {
+		if err != nil || d.IsDir() {
+			return err
+		}
+		data, err := os.ReadFile(filepath.Join(dir, path))
+		all[path] = fmt.Sprintf("%x", sha256.Sum256(data))
+		return err
+	}))
+	return all
 }
