@@ -9,6 +9,7 @@ GOBUILD  := GOGC=300 go build -ldflags '$(LDFLAGS)'
 FUZZTIME ?= 10s
 TEMPLATETIME ?= 60s
 SERVER_ARCHS ?= amd64 arm64
+AGENT_ARCHS ?= amd64 arm64
 LONG     ?= 10m
 
 # The packages whose goroutines share memory.
@@ -35,9 +36,14 @@ build: ## static bin/muster and bin/muster-agent
 
 packages: ## deb and rpm packages of agent and server in dist/, for amd64 and arm64; SERVER_ARCHS=amd64 builds one server only
 	@rm -rf dist .cache/packages
-	for a in amd64 arm64; do GOOS=linux GOARCH=$$a $(GOBUILD) -o .cache/packages/muster-agent-linux-$$a ./cmd/muster-agent; done
+	for a in $(AGENT_ARCHS); do GOOS=linux GOARCH=$$a $(GOBUILD) -o .cache/packages/muster-agent-linux-$$a ./cmd/muster-agent; done
 	for a in $(SERVER_ARCHS); do GOOS=linux GOARCH=$$a $(GOBUILD) -o .cache/packages/muster-linux-$$a ./cmd/muster; done
 	deploy/build-packages '$(VERSION)' .cache/packages dist
+
+.PHONY: release
+TARGETS ?= linux_amd64 linux_arm64 darwin_arm64 windows_amd64
+release: ## archives, packages, images, chart, SBOM and checksums in dist/, signed with the SSH key in the file RELEASE_KEY; see RELEASING.md
+	@scripts/release '$(VERSION)' $(TARGETS)
 
 setup: ## install what test-lab and check need, after asking (root on Debian; elsewhere says what is missing)
 	@scripts/setup-lab

@@ -1,0 +1,53 @@
+//go:build lab
+
+package e2e
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// TestReleaseIsReproducibleAndSigned runs make release in two clones of the last commit, which differ in path, times of files, umask and
+// time zone. It then uses the files as RELEASING.md says.
+func TestReleaseIsReproducibleAndSigned(t *testing.T) {
+	targets := os.Getenv("MUSTER_RELEASE")
+	if targets == "" {
+		t.Log("switched off: set MUSTER_RELEASE to targets of make release, such as linux_amd64")
+		return
+	}
+	root, err := filepath.Abs(repository)
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir := t.TempDir()
+	sh := func(script string) string {
+		t.Helper()
+		cmd := exec.CommandContext(t.Context(), "bash", "-e", "-o", "pipefail", "-c", script)
+		cmd.Dir, cmd.Env = dir, append(os.Environ(), "ROOT="+root, "TARGETS="+targets, "RELEASE_KEY="+filepath.Join(dir, "key"))
+		out, err := cmd.CombinedOutput()
+		if err != nil {
+			t.Fatalf("%s: %v\n%s", script, err, out)
+		}
+		return string(out)
+	}
+	sh(`ssh-keygen -q -t ed25519 -N '' -f key; git clone -q "$ROOT" first; umask 077; git clone -q first second`)
+	sh("make -C first release VERSION=v1.2.0-rc.1")
+	sh("find second -exec touch {} +; umask 077; TZ=Asia/Tokyo make -C second release VERSION=v1.2.0-rc.1")
+	sh("diff first/dist/SHA256SUMS second/dist/SHA256SUMS")
+	t.Logf("both runs give\n%s", sh("cat first/dist/SHA256SUMS"))
+	sh(`cd first/dist; diff <(find . -maxdepth 1 -type f ! -name 'SHA256SUMS*' -printf '%f\n' | sort) <(cut -c67- SHA256SUMS | sort)`)
+
+	_, verify, _ := strings.Cut(sh("cat first/RELEASING.md"), "```sh\nssh-keygen -Y verify")
+	verify, _, _ = strings.Cut("ssh-keygen -Y verify"+verify, "\n```")
+	t.Log(sh(`cd first/dist; echo "muster $(cat ../../key.pub)" > release-signers; ` + verify))
+	sh("cd first/dist; cp SHA256SUMS kept; echo >> SHA256SUMS; if " + verify + "; then exit 1; fi; mv kept SHA256SUMS")
+	sh("cd first/dist; echo >> muster-image_*_amd64.tar; if " + verify + "; then exit 1; fi")
+
+	sh(`cd second/dist; tar -xzf muster_1.2.0-rc.1_linux_amd64.tar.gz; cmp muster ../.cache/packages/muster-linux-amd64
+./muster --version | grep -F 1.2.0-rc.1
+tar -xzOf muster-1.2.0-rc.1.tgz muster/Chart.yaml | grep -x 'appVersion: "1.2.0-rc.1"'
+jq -e '[.components[].name] | contains(["github.com/hashicorp/raft", "preact"])' muster_1.2.0-rc.1.cdx.json`)
+}
