@@ -22,6 +22,8 @@ func fleetEndpoints() map[string]endpoint {
 	return map[string]endpoint{
 		"fleet.hosts.list": reading(auth.SeeName, marksSecrets, listFleet),
 		"fleet.drift.list": reading(auth.SeeName, marksSecrets, listFleetDrift),
+		"fleet.prometheus": reading(auth.SeeName, marksSecrets, listPrometheusTargets),
+		"fleet.ansible":    reading(auth.SeeName, marksSecrets, showAnsibleInventory),
 		"fleet.search":     reading(auth.SeeName, noSecrets, searchObjects),
 		"fleet.history":    reading(auth.SeeName, noSecrets, listHostCounts),
 		"fleet.suggest": reading(auth.SeeName, noSecrets, func(c *call, r state.Reader, at scope) (any, error) {

@@ -147,6 +147,7 @@ func TestFleetRevealsNothingHidden(t *testing.T) {
 		for _, path := range []string{
 			"hosts/?q=env:staging&group=label", "hosts/?q=env:pro", "hosts/?q=label.mergr:x", "hosts/?group=document.env", "hosts/?group=setting.linked", "drift/",
 			"_search?q=o", "_search?q=00", "hosts/_suggest?q=env:", "hosts/_suggest?q=label.", "hosts/_suggest?q=setting.", "hosts/_suggest?q=setting.linked:", "hosts/_history",
+			"hosts/_prometheus", "hosts/_ansible",
 		} {
 			body := f.raw("GET", inAcme+"/"+path, "", caller.headers...).body
 			for _, hidden := range []string{"prod", "merger", "s3cret", "token", "drifted", `"all":10`} {

@@ -118,6 +118,10 @@ func (c *contract) check(method, path string, request []byte, a answer) error {
 	if !ok {
 		return fmt.Errorf("%s %s is not in the document", method, at)
 	}
+	var plan struct{ DryRun bool }
+	if a.status == http.StatusOK && (method != http.MethodGet || route.Writes) && json.Unmarshal([]byte(a.body), &plan) == nil && plan.DryRun {
+		return c.judge("/components/schemas/Plan", []byte(a.body))
+	}
 	status := strconv.Itoa(a.status)
 	response, ok := op.Responses[status]
 	if !ok {

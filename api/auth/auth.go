@@ -30,7 +30,13 @@ const maxCredential = 1024
 // FromRequest reads the credentials of a request. A token takes precedence over a JWT, a JWT over user and password, and all of
 // them over the cookie with this name. The errors have code Unauthenticated and do not quote the credentials.
 func FromRequest(h http.Header, cookie string) (Credentials, error) {
-	if token := h.Get(spec.HeaderAppKey); token != "" {
+	value := h.Get("Authorization")
+	scheme, encoded, _ := strings.Cut(value, " ")
+	token := h.Get(spec.HeaderAppKey)
+	if token == "" && strings.EqualFold(scheme, "Bearer") {
+		token = strings.TrimSpace(encoded)
+	}
+	if token != "" {
 		if len(token) > maxCredential {
 			return Credentials{}, model.Errorf(model.Unauthenticated, "the application key is unknown")
 		}
@@ -39,16 +45,14 @@ func FromRequest(h http.Header, cookie string) (Credentials, error) {
 	if token := h.Get(spec.HeaderJWT); token != "" {
 		return Credentials{JWT: token}, nil
 	}
-	value := h.Get("Authorization")
 	if value == "" {
 		if c, err := (&http.Request{Header: h}).Cookie(cookie); err == nil && c.Value != "" {
 			return Credentials{JWT: c.Value, Cookie: true}, nil
 		}
-		return Credentials{}, model.Errorf(model.Unauthenticated, "credentials are needed: send a user and password (Basic), or an application key in %s", spec.HeaderAppKey)
+		return Credentials{}, model.Errorf(model.Unauthenticated, "credentials are needed: send a user and password (Basic), or the token of an application key (Bearer)")
 	}
-	scheme, encoded, _ := strings.Cut(value, " ")
 	if !strings.EqualFold(scheme, "Basic") {
-		return Credentials{}, model.Errorf(model.Unauthenticated, "the Authorization header must be Basic")
+		return Credentials{}, model.Errorf(model.Unauthenticated, "the Authorization header must be Basic, or Bearer with the token of an application key")
 	}
 	raw, err := base64.StdEncoding.DecodeString(strings.TrimSpace(encoded))
 	if err != nil || len(raw) > maxCredential {

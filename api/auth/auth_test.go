@@ -138,6 +138,10 @@ func TestFromRequest(t *testing.T) {
 	if err != nil || c.Token != "tok" || len(c.Users) != 0 {
 		t.Errorf("an application key does not win: %+v, %v", c, err)
 	}
+	c, err = auth.FromRequest(header("Authorization", "bearer  tok", "Cookie", "s=k"), "s")
+	if err != nil || c.Token != "tok" || c.JWT != "" {
+		t.Errorf("Bearer: %+v, %v", c, err)
+	}
 	c, err = auth.FromRequest(header("Authorization", basic("anna:p:w")), "s")
 	if err != nil || len(c.Users) != 1 || c.Users[0] != (auth.Login{User: "anna", Password: "p:w"}) {
 		t.Errorf("Basic: %+v, %v", c, err)
@@ -165,7 +169,8 @@ func TestFromRequest(t *testing.T) {
 		t.Errorf("a cookie beside a password: %+v, %v", c, err)
 	}
 	for name, h := range map[string]http.Header{
-		"none": header(), "bearer": header("Authorization", "Bearer x"), "not base64": header("Authorization", "Basic ***"),
+		"none": header(), "empty bearer": header("Authorization", "Bearer  ", "Cookie", "s=k"), "digest": header("Authorization", "Digest x"),
+		"huge bearer": header("Authorization", "Bearer "+strings.Repeat("x", 5000)), "not base64": header("Authorization", "Basic ***"),
 		"no colon": header("Authorization", basic("anna")), "another cookie": header("Cookie", "x=y"),
 		"huge": header("Authorization", basic(strings.Repeat("x", 5000)+":y")), "huge key": header("X-ComodIT-AppKey", strings.Repeat("x", 5000)),
 	} {

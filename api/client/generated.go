@@ -3749,6 +3749,27 @@ func (c *Client) ListHostCounts(ctx context.Context, org string, opts ...Option)
 	return items[model.HostCounts](ctx, c.request("fleet.history", "", opts, org))
 }
 
+// ListPrometheusTargets returns the hosts that a selector matches and that have an address, for Prometheus's http_sd.
+//
+//	GET /organizations/{org}/hosts/_prometheus
+//
+// Options:
+//   - [WithQ]: Selector of the hosts.
+//   - [WithPort]: Port of the targets; 9100 by default.
+func (c *Client) ListPrometheusTargets(ctx context.Context, org string, opts ...Option) ([]spec.PrometheusTarget, error) {
+	return result[[]spec.PrometheusTarget](ctx, c.request("fleet.prometheus", "", opts, org))
+}
+
+// GetAnsibleInventory returns the hosts that a selector matches as an inventory of Ansible.
+//
+//	GET /organizations/{org}/hosts/_ansible
+//
+// Options:
+//   - [WithQ]: Selector of the hosts.
+func (c *Client) GetAnsibleInventory(ctx context.Context, org string, opts ...Option) (spec.AnsibleInventory, error) {
+	return result[spec.AnsibleInventory](ctx, c.request("fleet.ansible", "", opts, org))
+}
+
 // SelectDrift returns the drift of the hosts that a selector matches, in groups.
 //
 //	GET /organizations/{org}/drift
@@ -4512,6 +4533,9 @@ func WithPath(value string) Option { return withQuery("path", value) }
 
 // WithPopulate sets the query parameter populate.
 func WithPopulate(value bool) Option { return withQuery("populate", value) }
+
+// WithPort sets the query parameter port.
+func WithPort(value int) Option { return withQuery("port", value) }
 
 // WithProcessedOnly sets the query parameter processed_only.
 func WithProcessedOnly(value bool) Option { return withQuery("processed_only", value) }

@@ -39,6 +39,7 @@ func OpenAPI() ([]byte, error) {
 	}
 	problem := jsonObject{"description": "An error; its message says what to change.", "content": jsonObject{
 		ContentTypeProblem: jsonObject{"schema": s.of(reflect.TypeFor[Problem](), false)}}}
+	s.of(reflect.TypeFor[model.Plan](), false) // only the description of dry_run refers to it
 	doc := []struct {
 		key   string
 		value any
@@ -47,9 +48,10 @@ func OpenAPI() ([]byte, error) {
 		{"info", jsonObject{"title": "Muster", "version": "1", "license": jsonObject{"name": "see LICENSE"},
 			"description": "Organizations, environments, hosts, applications and their settings. Generated from the route table; the API contract describes the routes."}},
 		{"servers", []jsonObject{{"url": "/api"}}},
-		{"security", []jsonObject{{"basic": []string{}}, {"applicationKey": []string{}}, {"session": []string{}}}},
+		{"security", []jsonObject{{"basic": []string{}}, {"bearer": []string{}}, {"applicationKey": []string{}}, {"session": []string{}}}},
 		{"components", jsonObject{"schemas": s.done, "responses": jsonObject{"Problem": problem}, "parameters": common, "securitySchemes": jsonObject{
 			"basic":          jsonObject{"type": "http", "scheme": "basic"},
+			"bearer":         jsonObject{"type": "http", "scheme": "bearer", "description": "The token of an application key."},
 			"applicationKey": jsonObject{"type": "apiKey", "in": "header", "name": HeaderAppKey},
 			"session":        jsonObject{"type": "apiKey", "in": "header", "name": HeaderJWT},
 		}}},
@@ -191,7 +193,8 @@ func problems(r Route) []int {
 	return all
 }
 
-// responses returns the possible responses of a route, by status.
+// responses returns the possible responses of a route, by status. It leaves out the plan of a dry run: OpenAPI cannot tie a response to a
+// parameter, so generated clients would have to check each result of a write for being a plan.
 func (s *schemas) responses(r Route) jsonObject {
 	out := jsonObject{}
 	for _, status := range problems(r) {
@@ -204,20 +207,10 @@ func (s *schemas) responses(r Route) jsonObject {
 		}
 		out[strconv.Itoa(status)] = response
 	}
-	content, plan := s.content(r.Response, false), s.of(reflect.TypeFor[model.Plan](), false)
 	if r.Method == GET && r.Status == http.StatusOK {
 		respond(http.StatusNotModified, "Not modified.", nil)
 	}
-	switch {
-	case r.Method == GET && !r.Writes:
-	case r.Status != http.StatusOK:
-		respond(http.StatusOK, "The plan of a dry run.", map[string]jsonObject{MediaJSON: {"schema": plan}})
-	case content[MediaJSON] == nil:
-		content[MediaJSON] = jsonObject{"schema": plan}
-	default:
-		content[MediaJSON]["schema"] = jsonObject{"anyOf": []any{content[MediaJSON]["schema"], plan}}
-	}
-	respond(r.Status, http.StatusText(r.Status)+".", content)
+	respond(r.Status, http.StatusText(r.Status)+".", s.content(r.Response, false))
 	return out
 }
 

@@ -109,6 +109,17 @@ func TestOperationsAndParametersHaveDescriptions(t *testing.T) {
 	}
 }
 
+// A generated client has one type for the result of a write.
+func TestOperationsHaveOneSuccessAndNoPlan(t *testing.T) {
+	for path, ops := range readDocument(t).Paths {
+		for method, op := range ops {
+			if text := fmt.Sprint(op.Responses); strings.Contains(text, "schemas/Plan]") || op.Responses["200"] != nil && op.Responses["201"] != nil {
+				t.Errorf("%s %s has the responses %s", method, path, text)
+			}
+		}
+	}
+}
+
 func TestSchemasAndPropertiesHaveDescriptions(t *testing.T) {
 	for name, s := range readDocument(t).Components.Schemas {
 		var missing []string

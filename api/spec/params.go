@@ -72,7 +72,7 @@ func (r Route) Params() []Param {
 		common = append(common, obfuscateParam())
 	}
 	if r.Method != GET || r.Writes {
-		common = append(common, param[bool]("dry_run", "Change nothing, and return the Plan of the write."))
+		common = append(common, param[bool]("dry_run", "Change nothing. The response then has status 200 and the schema Plan, in place of the usual one."))
 	}
 	return slices.Concat(r.Query, slices.DeleteFunc(common, func(p Param) bool { return r.HasQuery(p.Name) }))
 }

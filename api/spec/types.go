@@ -116,7 +116,7 @@ const (
 	HeaderBatch     = "X-Muster-Batch"    // of a write that reaches its hosts in waves: their size
 	HeaderRollout   = "X-Muster-Rollout"  // of a write that causes changes: their id in GET {O}/rollouts/{rollout}
 	HeaderDeleting  = "X-Muster-Deleting" // of a deletion that continues after its response: "under way"
-	HeaderWarning   = "X-Muster-Warning"  // of a write whose body or changes have warnings: one for each
+	HeaderWarning   = "X-Muster-Warning"  // of a write whose body or changes have warnings, or of a selector: one for each
 	HeaderChanges   = "X-Muster-Changes"  // of a write that waited: "processed=3, failed=1, pending=0"
 )
 

@@ -24,16 +24,16 @@ import (
 type command struct {
 	use, short, long, example string // use has the arguments in capitals, optional ones in brackets
 
-	route    string
-	level    func(s *session) (string, error) // for a route with several levels: returns the level from the flags
-	extra    int                              // number of last arguments that are not in the path
-	request  func(s *session, op *client.Op) error
-	columns  []model.Column                       // of the response; nil prints nothing
-	list     bool                                 // the response is a list
-	raw      bool                                 // print the response unchanged
-	markdown bool                                 // it takes -o markdown
-	secrets  bool                                 // it prints secrets with --show-secrets, which follows from the route for most commands
-	send     func(s *session, op client.Op) error // calls the route, if printing the response is not enough
+	route   string
+	level   func(s *session) (string, error) // for a route with several levels: returns the level from the flags
+	extra   int                              // number of last arguments that are not in the path
+	request func(s *session, op *client.Op) error
+	columns []model.Column                       // of the response; nil prints nothing
+	list    bool                                 // the response is a list
+	raw     bool                                 // print the response unchanged
+	forms   []string                             // values of -o that it takes besides the common ones
+	secrets bool                                 // it prints secrets with --show-secrets, which follows from the route for most commands
+	send    func(s *session, op client.Op) error // calls the route, if printing the response is not enough
 
 	run      func(s *session) error // instead of calling the route
 	access   access
@@ -198,7 +198,7 @@ func (refusedValue) Type() string { return "string" }
 
 // execute runs the command.
 func (c command) execute(s *session) (err error) {
-	if err := s.checkForm(); err != nil && !(c.markdown && s.form == formMarkdown) {
+	if err := s.checkForm(); err != nil && !slices.Contains(c.forms, s.form) {
 		return err
 	}
 	if err := s.checkInput(); err != nil {

@@ -93,6 +93,7 @@ func commandLines(file string) map[string]string {
 	nounLines(lines, "roles", "host role", all)
 	lines["fleet.hosts.list"], lines["fleet.drift.list"], lines["fleet.search"] = "host list app:x", "drift list", "organization search x"
 	lines["fleet.history"], lines["fleet.suggest"] = "host trend", "__complete host list app:"
+	lines["fleet.ansible"], lines["fleet.prometheus"] = "host list app:x -o ansible", "host list app:x -o prometheus"
 	nounLines(lines, "webhooks", "notification webhook", all)
 	nounLines(lines, "notifications", "notification", all)
 	nounLines(lines, "jobs", "job", all)

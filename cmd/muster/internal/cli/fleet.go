@@ -20,14 +20,18 @@ import (
 func fleetHostCommands() []command {
 	return []command{
 		{use: "list " + selectorArgument, short: "List hosts: all, those of an environment, or those that a selector matches", run: listHosts, secrets: true,
+			forms: []string{formAnsible, formPrometheus},
 			long: "List the hosts that a selector matches in the whole organization, the most urgent first: see muster help selectors.\n" +
 				"Without a selector, list those of the current environment, or all if there is none. -o json and -o yaml then print\n" +
-				"the full documents of the environment's hosts. -o wide adds ComodIT's state to the status.",
-			example: "  muster host list 'app:web env:prod -state:in-sync'\n  muster host list 'package.openssl<3.0.15' -o csv\n  muster host list '*' --sort -lastChange --limit 10",
+				"the full documents of the environment's hosts. -o wide adds ComodIT's state to the status.\n\n" +
+				"-o ansible prints an inventory for Ansible, and -o prometheus targets for Prometheus's file_sd: see docs/how-to/integrations.md.",
+			example: "  muster host list 'app:web env:prod -state:in-sync'\n  muster host list 'package.openssl<3.0.15' -o csv\n  muster host list '*' --sort -lastChange --limit 10\n" +
+				"  muster host list env:prod -o ansible\n  muster host list app:node-exporter -o prometheus --port 9100",
 			flags: func(f *pflag.FlagSet) {
 				queryFlag(f)
 				f.String("sort", "", "a key of selectors, lastChange or since; -KEY is descending (default state)")
 				f.Int("limit", 0, "list only the first so many")
+				f.Int("port", spec.DefaultTargetPort, "with -o prometheus: the port of the targets")
 				f.Bool("pending", false, "list the machines that wait to be accepted instead: see muster host accept")
 			}},
 		{use: "count " + selectorArgument, short: "Count hosts by state, or by any other key", run: countHosts,
@@ -65,15 +69,24 @@ func documentsOf[T any](values []T) []json.RawMessage {
 }
 
 func listHosts(s *session) error {
-	if s.on("pending") {
+	given, forTool := s.cmd.Flags().Changed, s.form == formAnsible || s.form == formPrometheus
+	switch {
+	case given("port") && s.form != formPrometheus:
+		return usagef("--port needs -o prometheus")
+	case forTool && (given("pending") || given("sort") || given("limit")):
+		return usagef("-o %s prints all hosts that the selector matches: leave out --pending, --sort and --limit", s.form)
+	case s.on("pending"):
 		return listPending(s)
 	}
-	query, given := s.givenSelector(), s.cmd.Flags().Changed
+	query := s.givenSelector()
 	if env := s.environment(s.organization()); env != "" && len(s.args) == 0 && !given("query") {
 		if s.whole() && !given("sort") && !given("limit") {
 			return command{route: "hosts.list", list: true, columns: typeOfParam("host").Command.Columns}.call(s)
 		}
 		query = model.Term("env", env)
+	}
+	if forTool {
+		return s.printHostsForTool(query)
 	}
 	list, err := s.selectedHosts(query)
 	if err != nil {
@@ -91,6 +104,24 @@ func listHosts(s *session) error {
 		s.note("%d of %d hosts match", list.Total, list.All)
 	}
 	return nil
+}
+
+// The formats of other tools. Each has a route of its name.
+const (
+	formAnsible    = "ansible"
+	formPrometheus = "prometheus"
+)
+
+func (s *session) printHostsForTool(query string) error {
+	op, err := s.fleetOperation("fleet."+s.form, query)
+	if err != nil {
+		return err
+	}
+	var doc json.RawMessage
+	if err := s.cl.Call(s.ctx, op, &doc); err != nil {
+		return err
+	}
+	return s.printDocument(doc)
 }
 
 func countHosts(s *session) error {

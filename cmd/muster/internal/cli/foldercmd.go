@@ -67,7 +67,7 @@ Secrets whose values are not in the folder are named, and not created.`,
 			flags: folderFlags(func(f *pflag.FlagSet) {
 				f.Bool("skip-conflicts", false, "skip objects that exist and differ")
 			})},
-		{use: "diff DIR", short: "Compare a folder with the server", run: diffFolder, markdown: true, in: []string{"org"},
+		{use: "diff DIR", short: "Compare a folder with the server", run: diffFolder, forms: []string{formMarkdown}, in: []string{"org"},
 			long: `Compare a site, or a folder in the layout of muster export, with the server: what muster apply would create (+) and change (~), and
 what it would delete (-) with --prune. Missing fields, collections without a folder, and fields that
 only the server sets are ignored. Secrets are not shown.

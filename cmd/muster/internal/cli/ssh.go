@@ -18,9 +18,6 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 )
 
-// sshSuffix ends the names of hosts for OpenSSH: [[ORGANIZATION+]ENVIRONMENT+]HOST.muster.
-const sshSuffix = ".muster"
-
 func sshCommand() command {
 	return command{use: "ssh [DESTINATION] [flags] [-- ARGUMENT...]", short: "Open a shell on a host, without an open port", run: runSSH, raw: true, in: []string{"org", "env"},
 		long: `Run OpenSSH's ssh with a connection through the host's agent. The machine needs no sshd and no open port. DESTINATION is
@@ -77,7 +74,7 @@ func (s *session) destination(text string) (account string, params map[string]st
 		account, text = text[:at], text[at+1:]
 	}
 	names := strings.SplitN(text, "/", 2)
-	if name, ok := strings.CutSuffix(text, sshSuffix); ok && len(names) == 1 {
+	if name, ok := strings.CutSuffix(text, spec.SSHSuffix); ok && len(names) == 1 {
 		names = strings.Split(name, "+")
 		for i := range names {
 			if names[i], err = url.PathUnescape(names[i]); err != nil || len(names) > 3 {
@@ -99,17 +96,9 @@ func (s *session) destination(text string) (account string, params map[string]st
 	return account, params, nil
 }
 
-var notInSSHName = regexp.MustCompile(`^-|[^A-Za-z0-9._-]`)
-
 // sshName returns the name of a host for OpenSSH. It is safe in a shell's command line.
 func sshName(params map[string]string) string {
-	var names []string
-	for _, param := range []string{"org", "env", "host"} {
-		names = append(names, notInSSHName.ReplaceAllStringFunc(params[param], func(c string) string {
-			return "%" + strings.ReplaceAll(fmt.Sprintf("% X", c), " ", "%")
-		}))
-	}
-	return strings.Join(names, "+") + sshSuffix
+	return spec.JoinSSHName(params["org"], params["env"], params["host"]) + spec.SSHSuffix
 }
 
 var hostKeyLine = regexp.MustCompile(`^ssh-ed25519 [A-Za-z0-9+/=]+$`)
@@ -169,7 +158,7 @@ func (s *session) sshOptions() ([]string, error) {
 func (s *session) printSSHConfig() error {
 	options, err := s.sshOptions()
 	if err == nil {
-		_, err = fmt.Fprintf(s.w, "\nHost *%s\n  %s\n", sshSuffix, strings.Join(options, "\n  "))
+		_, err = fmt.Fprintf(s.w, "\nHost *%s\n  %s\n", spec.SSHSuffix, strings.Join(options, "\n  "))
 	}
 	return err
 }

@@ -1,0 +1,146 @@
+package api
+
+import (
+	"maps"
+	"net"
+	"net/netip"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/fleet"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+var (
+	dnsName         = regexp.MustCompile(`^[A-Za-z0-9][\w.-]*$`)
+	notInLabelName  = regexp.MustCompile(`\W`)
+	notInGroupName  = regexp.MustCompile(`[^\pL\p{Nd}_]`)
+	plainForAnsible = regexp.MustCompile(`^[\w .:/+-]*$`)
+)
+
+// selectForTool returns the hosts of the parameter q. The formats of other tools have no place for warnings, so these go into the header.
+func (c *call) selectForTool(r state.Reader, at scope) (*fleet.Selection, error) {
+	selection, err := c.selectHosts(r, at, c.query.Get("q"))
+	if err != nil {
+		return nil, err
+	}
+	c.header.Del(spec.HeaderWarning) // a request that waits reads several times
+	for _, warning := range selection.Warnings {
+		c.header.Add(spec.HeaderWarning, warning)
+	}
+	return selection, nil
+}
+
+// listPrometheusTargets leaves out hosts without a valid address: one invalid target would show as a failure of the whole discovery.
+func listPrometheusTargets(c *call, r state.Reader, at scope) (any, error) {
+	port := uint64(spec.DefaultTargetPort)
+	if c.query.Has("port") {
+		var err error
+		if port, err = strconv.ParseUint(c.query.Get("port"), 10, 16); err != nil || port == 0 {
+			return nil, model.Errorf(model.Invalid, "port: give a number from 1 to 65535, not %.40q", c.query.Get("port"))
+		}
+	}
+	selection, err := c.selectForTool(r, at)
+	if err != nil {
+		return nil, err
+	}
+	targets := []spec.PrometheusTarget{}
+	for _, h := range selection.Hosts {
+		address := h.Summary.Address
+		if ip, err := netip.ParseAddr(address); err == nil && ip.Zone() == "" || dnsName.MatchString(address) {
+			target := net.JoinHostPort(address, strconv.FormatUint(port, 10))
+			targets = append(targets, spec.PrometheusTarget{Targets: []string{target}, Labels: targetLabels(at.org.Name, &h.Summary)})
+		}
+	}
+	return targets, nil
+}
+
+// hostProperties returns what other tools get of a host, besides its applications and labels. It has no settings, and so no secrets.
+func hostProperties(org string, h *model.HostSummary) map[string]string {
+	return map[string]string{
+		"id": h.UUID, "organization": org, "environment": h.Environment, "host": h.Name, "status": string(h.Status), "agent": h.Agent,
+		"address": h.Address, "os": h.OS, "platform": h.Platform, "distribution": h.Distribution,
+	}
+}
+
+func targetLabels(org string, h *model.HostSummary) map[string]string {
+	const meta = "__meta_muster_"
+	labels := map[string]string{"host": h.Name, "environment": h.Environment, meta + "applications": "," + strings.Join(h.Applications, ",") + ","}
+	for name, value := range hostProperties(org, h) {
+		labels[meta+name] = value
+	}
+	for _, key := range slices.Sorted(maps.Keys(h.Labels)) { // two keys may give one name
+		labels[meta+"label_"+notInLabelName.ReplaceAllString(key, "_")] = h.Labels[key]
+	}
+	return labels
+}
+
+func showAnsibleInventory(c *call, r state.Reader, at scope) (any, error) {
+	selection, err := c.selectForTool(r, at)
+	if err != nil {
+		return nil, err
+	}
+	if selection.Unsafe {
+		return nil, model.Errorf(model.Invalid, "q has bare words, which match parts of names, or an exclusion that may miss its hosts%s. "+
+			"A playbook would run on them without a question: write terms like name:web*, and exclude only hosts that exist", inParentheses(selection.Warnings))
+	}
+	hostvars := map[string]map[string]any{}
+	inventory := spec.AnsibleInventory{"_meta": {Hostvars: hostvars}}
+	terms := map[string]string{} // of the selectors that the groups stand for
+	for _, h := range selection.Hosts {
+		name := spec.JoinSSHName(h.Summary.Environment, h.Summary.Name)
+		hostvars[name] = ansibleVariables(at.org.Name, &h.Summary)
+		for _, g := range groupsOf(&h.Summary) {
+			group, term := notInGroupName.ReplaceAllString(g.key+"_"+g.value, "_"), model.Term(g.key, g.value)
+			if other, ok := terms[group]; ok && other != term {
+				return nil, model.Errorf(model.Conflict, "%s and %s would both be Ansible's group %s: rename one, or exclude it in q", other, term, group)
+			}
+			terms[group], inventory[group] = term, spec.AnsibleGroup{Hosts: append(inventory[group].Hosts, name)}
+		}
+	}
+	return inventory, nil
+}
+
+// groupTerm is the term of a selector that matches the members of an Ansible group.
+type groupTerm struct{ key, value string }
+
+func groupsOf(h *model.HostSummary) []groupTerm {
+	groups := []groupTerm{{"env", h.Environment}, {"agent", h.Agent}}
+	for _, app := range h.Applications {
+		groups = append(groups, groupTerm{"app", app})
+	}
+	for _, key := range slices.Sorted(maps.Keys(h.Labels)) {
+		groups = append(groups, groupTerm{"label." + key, h.Labels[key]})
+	}
+	return groups
+}
+
+func ansibleVariables(org string, h *model.HostSummary) map[string]any {
+	applications, labels := []any{}, map[string]any{}
+	for _, app := range h.Applications {
+		applications = append(applications, ansibleLiteral(app))
+	}
+	for key, value := range h.Labels {
+		labels[key] = ansibleLiteral(value)
+	}
+	vars := map[string]any{
+		"ansible_host": spec.JoinSSHName(org, h.Environment, h.Name) + spec.SSHSuffix, "muster_applications": applications, "muster_labels": labels,
+	}
+	for name, value := range hostProperties(org, h) {
+		vars["muster_"+name] = ansibleLiteral(value)
+	}
+	return vars
+}
+
+// ansibleLiteral marks a string so that Ansible does not evaluate it as a template. A machine chooses its own name and facts, and could
+// otherwise run commands where Ansible runs.
+func ansibleLiteral(s string) any {
+	if plainForAnsible.MatchString(s) {
+		return s
+	}
+	return map[string]string{"__ansible_unsafe": s}
+}
