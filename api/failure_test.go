@@ -196,6 +196,7 @@ func TestHealth(t *testing.T) {
 			}
 			return nil
 		}
+		c.Votes = func(context.Context) error { return errors.New("no vote") }
 	})
 	root := strings.TrimSuffix(s.url, "/api")
 	get := func(path string) int {
@@ -217,6 +218,9 @@ func TestHealth(t *testing.T) {
 	ready.Store(true)
 	if got := get("/readyz"); got != 200 {
 		t.Errorf("readyz: %d", got)
+	}
+	if got := get("/readyz?voter"); got != 503 {
+		t.Errorf("readyz?voter without a vote: %d", got)
 	}
 	if got := get("/leaderz"); got != 503 {
 		t.Errorf("leaderz where nothing leads: %d", got)

@@ -71,6 +71,7 @@ type Config struct {
 	Log     *slog.Logger
 	Cluster Cluster                         // nil: the cluster's routes return 501
 	Ready   func(ctx context.Context) error // nil: always ready
+	Votes   func(ctx context.Context) error // whether this node counts for the majority, for /readyz?voter; nil: always
 	Leads   func() bool                     // whether this node is the active leader; nil: never
 	// Snapshots saves and restores the whole state; nil: its routes return 501.
 	Snapshots Snapshots
@@ -211,10 +212,17 @@ func (s *Server) router() *gin.Engine {
 }
 
 func (s *Server) ready(c *gin.Context) {
-	if s.cfg.Ready != nil {
-		ctx, cancel := context.WithTimeout(c.Request.Context(), 3*time.Second)
-		defer cancel()
-		if err := s.cfg.Ready(ctx); err != nil {
+	ctx, cancel := context.WithTimeout(c.Request.Context(), 3*time.Second)
+	defer cancel()
+	checks := []func(context.Context) error{s.cfg.Ready}
+	if c.Request.URL.Query().Has("voter") {
+		checks = append(checks, s.cfg.Votes)
+	}
+	for _, check := range checks {
+		if check == nil {
+			continue
+		}
+		if err := check(ctx); err != nil {
 			c.String(http.StatusServiceUnavailable, "not ready: %s\n", err)
 			return
 		}

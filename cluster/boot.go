@@ -54,6 +54,20 @@ func (b *peerBook) list() (out []peerAddr) {
 	return out
 }
 
+// announced implements transport.Options.Announced. A node resolves its own name for its gossip address, and announces that when it starts.
+func (b *peerBook) announced(addr string) (node, direct string) {
+	host, port, _ := net.SplitHostPort(addr)
+	if net.ParseIP(host) != nil {
+		return "", ""
+	}
+	for _, p := range b.list() {
+		if ip, _, err := net.SplitHostPort(p.Gossip); err == nil && p.Cluster == addr {
+			return p.Name, net.JoinHostPort(ip, port)
+		}
+	}
+	return "", ""
+}
+
 // record is the content of DATA/node.json: the member that this directory belongs to, and how it was created. It
 // is written after everything that it refers to.
 type record struct {

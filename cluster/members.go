@@ -75,6 +75,21 @@ func (n *Node) isVoter(name string) bool {
 	return s != nil && s.Suffrage == raft.Voter
 }
 
+// CheckVoter returns nil if the cluster can rely on this node while another one stops: it has a vote, and has caught up with a leader
+// since it started. It waits for the latter until ctx ends.
+func (n *Node) CheckVoter(ctx context.Context) error {
+	if s := n.server(n.cfg.Name); s == nil || s.ID != n.serverID() || s.Suffrage != raft.Voter {
+		return model.Errorf(model.Unavailable, "this node has no vote yet")
+	}
+	if n.freshness.at.Load() > 0 {
+		return nil
+	}
+	if err := n.WaitReady(ctx); err != nil {
+		return fmt.Errorf("this node has not caught up with a leader since it started: %w", err)
+	}
+	return nil
+}
+
 // otherVoters returns all voters except this node.
 func (n *Node) otherVoters() []raft.Server {
 	return slices.DeleteFunc(n.servers(), func(s raft.Server) bool { return s.Suffrage != raft.Voter || s.ID == n.serverID() })

@@ -129,7 +129,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 	n.membership.Store(&membership{})
 	n.forming.Store(boot.Mode == modeAlone && boot.Expect > 1)
 	n.cfg.Transport.AuthorizeInbound, n.cfg.Transport.AuthorizeOutbound = n.authorizeInbound, n.authorizeOutbound
-	n.cfg.Transport.Disconnected = n.peerDisconnected
+	n.cfg.Transport.Disconnected, n.cfg.Transport.Announced = n.peerDisconnected, n.peers.announced
 	n.mux = transport.New(ln, n.id, n.cfg.Transport)
 	n.peers.add(boot.Peers...)
 	n.seeds = slices.Concat(n.cfg.Bootstrap.Join, boot.Seeds)

@@ -49,7 +49,10 @@ type Options struct {
 	// Disconnected is called, from any goroutine, after the last accepted connection of one kind from a node was
 	// closed. It may be nil.
 	Disconnected func(k Kind, p Peer)
-	Log          *slog.Logger
+	// Announced returns, for an address with a host name, the node that has it and the same address with the IP address that this
+	// node has announced; "" if there is none. It may be nil.
+	Announced func(addr string) (node, direct string)
+	Log       *slog.Logger
 }
 
 // Peer is the node at the other end of a connection, according to its certificate. It is zero if there was
@@ -246,6 +249,11 @@ func (m *Mux) handshake(conn *acceptedConn) (Kind, error) {
 // Dial opens a connection of a kind to the node at addr. The context applies only to the dial and the
 // handshake.
 func (m *Mux) Dial(ctx context.Context, addr string, k Kind) (net.Conn, error) {
+	if m.opt.Announced != nil {
+		if node, direct := m.opt.Announced(addr); direct != "" {
+			return m.dialEither(ctx, addr, node, direct, k)
+		}
+	}
 	return dial(ctx, addr, k, m.client, m.opt)
 }
 

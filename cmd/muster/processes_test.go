@@ -152,7 +152,7 @@ func TestClusterStatusExitCodes(t *testing.T) {
 	poll.Until(t, "all to be alive and ready, and one leader", func() bool {
 		leaders := 0
 		for _, p := range all {
-			if p.probe("/livez") != 200 || p.probe("/readyz") != 200 {
+			if p.probe("/livez") != 200 || p.probe("/readyz") != 200 || p.probe("/readyz?voter") != 200 {
 				return false
 			}
 			if p.probe("/leaderz") == 200 {

@@ -299,7 +299,7 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 		Discovery:   discoveryAPI{n, m.cfg.enrolTokens(), installs},
 		InstallLine: installs.line, Views: views.OwnProgram(), Fleet: &duties.fleet, Observer: m.metrics.observer(),
 		Machines: machines, Platforms: machines, Consoles: consoleAPI{machines, n}, Sessions: sessions,
-		Ready: func(context.Context) error { return m.ready(n) }, Leads: n.IsLeader, Age: n.Age, Stop: m.stopping(run), PublicURL: m.cfg.PublicURL,
+		Ready: func(context.Context) error { return m.ready(n) }, Votes: n.CheckVoter, Leads: n.IsLeader, Age: n.Age, Stop: m.stopping(run), PublicURL: m.cfg.PublicURL,
 	})
 	if err != nil {
 		return nil, errors.Join(err, c.shutdown(ctx))

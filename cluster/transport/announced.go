@@ -1,0 +1,75 @@
+package transport
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net"
+	"time"
+)
+
+// nameHeadStart is how long a dial by name runs alone. The old address of a node often drops packets instead of refusing them.
+const nameHeadStart = 300 * time.Millisecond
+
+// dialEither dials addr, and if that fails or is slow, also the address that node has announced: DNS may have an old address for
+// as long as its TTL. The first connection wins. If both fail, it returns the error of addr.
+func (m *Mux) dialEither(ctx context.Context, addr, node, direct string, k Kind) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, m.opt.HandshakeTimeout)
+	defer cancel()
+	type result struct {
+		conn net.Conn
+		err  error
+	}
+	results, returned, nameFailed := make(chan result), make(chan struct{}), make(chan struct{})
+	defer close(returned)
+	report := func(r result) {
+		select {
+		case results <- r:
+		case <-returned:
+			if r.conn != nil {
+				_ = closePlain(r.conn)
+			}
+		}
+	}
+	go func() {
+		c, err := dial(ctx, addr, k, m.client, m.opt)
+		if err != nil {
+			close(nameFailed)
+		}
+		report(result{c, err})
+	}()
+	go func() {
+		select {
+		case <-time.After(nameHeadStart):
+		case <-nameFailed:
+		case <-returned:
+			return
+		}
+		c, _ := dial(ctx, direct, k, m.client, m.opt.only(node))
+		report(result{conn: c})
+	}()
+	var err error
+	for range 2 {
+		r := <-results
+		if r.conn != nil {
+			return r.conn, nil
+		}
+		err = cmp.Or(err, r.err)
+	}
+	return nil, err
+}
+
+// only returns options with which a dial refuses all nodes but one. An announced address may be old, or a loopback address.
+func (o Options) only(node string) Options {
+	authorize := o.AuthorizeOutbound
+	o.AuthorizeOutbound = func(k Kind, p Peer) error {
+		if p.Name != node {
+			return fmt.Errorf("%s answers instead of %s", p.Name, node)
+		}
+		if authorize == nil {
+			return nil
+		}
+		return authorize(k, p)
+	}
+	return o
+}
