@@ -60,6 +60,13 @@ test-lab: setup build ## the tests with guests, libvirt, RabbitMQ and browsers, 
 test-faults: setup build ## make each distinct system call fail also in collections with slow tools (root; 8 minutes)
 	@MUSTER_ALL_FAULTS=1 scripts/gotest -only lab -timeout 12h ./agent/resource/... ./agent/plugin ./internal/lab/managers
 
+.PHONY: test-kubernetes
+test-kubernetes: build ## the Helm chart in a real Kubernetes of one machine, which it installs (root on Debian, and micromamba; 10 minutes)
+	@scripts/setup-lab containerd runc containernetworking-plugins tini nftables iproute2 openssl gcc libc6-dev rabbitmq-server
+	@scripts/setup-lab --conda helm kubernetes-helm=4.2.0
+	@scripts/setup-lab --conda kubernetes kubernetes-server=1.34.3 kubernetes-node=1.34.3 kubernetes-client=1.34.3 etcd=3.4.16 coredns=1.8.4
+	@MUSTER_TEST_KUBERNETES=1 go test -tags lab,nomsgpack -v -count 1 -timeout 60m -run '^TestKubernetes$$' ./internal/lab/deploy
+
 # Password hashes share no memory between callers, and take ten times as long if they are instrumented.
 race: build ## the short tests of the concurrent packages, under the race detector
 	@CGO_ENABLED=1 GOGC=300 scripts/gotest -race $(foreach p,argon2 blake2b scrypt,-gcflags=golang.org/x/crypto/$(p)=-race=false) -short -timeout 20m $(RACE)

@@ -30,23 +30,9 @@ const (
 	chartContainer  = chartPod + "containers 0 "
 )
 
-// chartTools returns the directory of the programs that scripts/setup-lab installs under a name.
-func chartTools(t *testing.T, name string) string {
-	t.Helper()
-	cache, err := os.UserCacheDir()
-	if err != nil {
-		t.Fatal(err)
-	}
-	dir := filepath.Join(cache, "muster-"+name, "bin")
-	if _, err := os.Stat(dir); err != nil {
-		guest.Skip(t, name+" is not installed (scripts/setup-lab installs it)")
-	}
-	return dir
-}
-
 func chartHelm(t *testing.T, args ...string) (string, error) {
 	t.Helper()
-	cmd := exec.CommandContext(t.Context(), filepath.Join(chartTools(t, "helm"), "helm"), args...)
+	cmd := exec.CommandContext(t.Context(), filepath.Join(testenv.Conda(t, "helm"), "helm"), args...)
 	cmd.Env = append(os.Environ(), "KUBECONFIG="+filepath.Join(t.TempDir(), "none"))
 	out, err := cmd.CombinedOutput()
 	return string(out), err

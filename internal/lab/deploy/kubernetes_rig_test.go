@@ -31,7 +31,7 @@ type kube struct {
 
 // kubeStart starts Kubernetes with Muster's image, under the name that the documentation uses.
 func kubeStart(t *testing.T) *kube {
-	path := strings.Join([]string{testenv.Programs(t), chartTools(t, "helm"), chartTools(t, "kubernetes"), os.Getenv("PATH")}, ":")
+	path := strings.Join([]string{testenv.Programs(t), testenv.Conda(t, "helm"), testenv.Conda(t, "kubernetes"), os.Getenv("PATH")}, ":")
 	repository, err := filepath.Abs(chartRepository)
 	if err != nil {
 		t.Fatal(err)
