@@ -26,7 +26,7 @@ storage:
 # Each node holds the whole state in memory. The limit is required: a node adapts its garbage collection to it.
 resources:
   requests:
-    cpu: 500m
+    cpu: 250m
     memory: 2Gi
   limits:
     memory: 2Gi

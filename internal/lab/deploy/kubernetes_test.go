@@ -167,6 +167,9 @@ func (s *kubeSite) underWrites(f func()) {
 				<-tick
 				key, began := fmt.Sprintf("k%d_%d_%d", before, writer, i), time.Now()
 				err := c.Call(s.t.Context(), kubeSettings("settings.create", map[string]any{"key": key, "value": i}), nil)
+				if took := time.Since(began); took > 3*time.Second {
+					s.t.Logf("the write at %s took %.1f s", began.Format(time.StampMilli), took.Seconds())
+				}
 				mu.Lock()
 				if slowest = max(slowest, time.Since(began)); err == nil {
 					s.written = append(s.written, key)
@@ -259,6 +262,8 @@ func (s *kubeSite) scale() {
 	before := s.pods("metadata.uid")
 	s.underWrites(func() {
 		s.documented("replicas=5")
+		s.waitHealthy(5)
+		s.until("kubectl -n muster exec muster-0 -- muster cluster transfer-leadership muster-4") // the leader stops, too
 		s.waitHealthy(5)
 		s.documented("replicas=3")
 	})

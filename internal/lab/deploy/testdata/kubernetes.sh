@@ -73,7 +73,7 @@ run_kubelet() {
 		failCgroupV1: false
 		localStorageCapacityIsolation: false
 		enforceNodeAllocatable: []
-		featureGates: {KubeletInUserNamespace: true}
+		featureGates: {KubeletInUserNamespace: true, InPlacePodVerticalScaling: false} # resizing needs control groups
 		imageGCHighThresholdPercent: 100
 		evictionHard: {memory.available: 1Mi}
 		clusterDNS: [$NODE_IP]
@@ -127,7 +127,7 @@ kubelet) exec unshare -m --propagation unchanged "$0" kubelet-unshared ;;
 kubelet-unshared) run_kubelet ;;
 etcd) exec etcd --data-dir etcd --unsafe-no-fsync ;;
 apiserver)
-	exec kube-apiserver --etcd-servers http://127.0.0.1:2379 --advertise-address "$NODE_IP" --tls-cert-file api.crt --tls-private-key-file api.key \
+	exec kube-apiserver --etcd-servers http://127.0.0.1:2379 --watch-cache=false --advertise-address "$NODE_IP" --tls-cert-file api.crt --tls-private-key-file api.key \
 		--token-auth-file tokens.csv --service-account-key-file api.key --service-account-signing-key-file api.key \
 		--service-account-issuer https://kubernetes.default.svc --service-cluster-ip-range 10.96.0.0/24 --kubelet-preferred-address-types InternalIP
 	;;
