@@ -198,6 +198,9 @@ func (s *State) openEnrolAnswer(data []byte, token wire.EnrolToken) (*Identity, 
 		if _, err := agent.Open(data, kind, &r); err != nil {
 			return nil, err
 		}
+		if r.NotYet && !token.IsDiscovery() {
+			return nil, fmt.Errorf("the enrolment has to wait: %s", r.Reason)
+		}
 		if r.NotYet {
 			return nil, notYetError(r.Reason)
 		}

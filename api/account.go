@@ -18,7 +18,7 @@ func accountEndpoints() map[string]endpoint {
 		"account.verify": {secrets: holdsSecrets, audit: auditsItself, takesCode: true, run: verifyAccount},
 		"account.show": {secrets: noSecrets, read: withCaller(func(c *call, r state.Reader, user *model.UserRow) (any, error) {
 			_, codes := account.TOTP(r, user.ID)
-			doc := spec.Account{User: account.UserDoc(user), TOTP: codes, Rights: c.caller.rights(r)}
+			doc := spec.Account{User: account.UserDoc(user), TOTP: codes, Rights: c.caller.rights(r), Suspended: c.caller.suspensions(r)}
 			if session := c.caller.session; session != nil {
 				doc.Session, doc.SessionExpires = true, model.FormatTime(session.Expires)
 			}

@@ -16,10 +16,11 @@ const installerAudit = "installer of "
 // maxReportSubject is the length in bytes of a step's name or a question.
 const maxReportSubject = 1024
 
-// bootEndpoints returns the endpoints for installers. They need no credentials, since their addresses are secrets.
+// bootEndpoints returns the endpoints for installers. They need no credentials, since their addresses are secrets. They work during
+// a suspension, since an installation that is cut off leaves a machine that does not boot.
 func bootEndpoints() map[string]endpoint {
 	forInstaller := func(secrets secrecy, body bodyKind, run func(c *call, r state.Reader, i *model.InstanceRow) (any, error)) endpoint {
-		return endpoint{secrets: secrets, audit: auditsItself, body: body, owner: ownerOfBootLink, run: func(c *call, view *state.View, _ scope) (any, error) {
+		return endpoint{secrets: secrets, audit: auditsItself, body: body, whileSuspended: true, owner: ownerOfBootLink, run: func(c *call, view *state.View, _ scope) (any, error) {
 			i, err := orchestrate.InstanceOfBootLink(view, c.params["link"])
 			if err != nil {
 				return nil, err

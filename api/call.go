@@ -15,6 +15,7 @@ import (
 	"github.com/muster-hq/muster/api/auth"
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/filetree"
@@ -229,6 +230,9 @@ func (c *call) authorizeAddress() (*state.View, error) {
 	}
 	if err := c.charge(view, orgID); err != nil {
 		return nil, err
+	}
+	if !c.endpoint.whileSuspended && lookup.Suspended(view, orgID) {
+		return nil, errSuspended()
 	}
 	return view, c.take(c.srv.shares.requests, "addresses of "+orgID, "requests of this organization's installers and one-time addresses")
 }

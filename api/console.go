@@ -81,8 +81,8 @@ func showOutput(c *call, view *state.View, at scope) (any, error) {
 		if out.Text, out.Cursor, err = c.srv.cfg.Consoles.Output(c.req.Context(), at.host.ID, out.Cursor); err != nil {
 			return nil, err
 		}
-		if out.Text != "" {
-			return out, c.stillAllowed(at)
+		if err := c.stillAllowed(at); err != nil || out.Text != "" {
+			return out, err
 		}
 		select {
 		case <-time.After(consolePoll):

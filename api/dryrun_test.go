@@ -27,7 +27,8 @@ var tried = map[string]string{
 	"host.drift.ask": `{"resource": "site.conf"}`, "host.drift.adopt": `{"resource": "site.conf"}`,
 	"inventory.runs.create": `{"command": "ps", "q": "name:web1"}`, "inventory.designs.load": `{"designs": [{"name": "other", "views": {"all": {"map": "doc => emit(1)"}}}]}`,
 	"purchased.create": `{"published": "node-exporter"}`, "purchased.update": `{"forceUpdate": true}`,
-	"roles.create": `{"name": "other", "q": "web*"}`, "host.instance.properties.set": `[{"key": "rack", "value": "7"}]`,
+	"suspensions.set": `{"reason": "tried"}`,
+	"roles.create":    `{"name": "other", "q": "web*"}`, "host.instance.properties.set": `[{"key": "rack", "value": "7"}]`,
 	"jobs.create":          `{"name": "other", "action": "STOP_HOST", "input": "organizations/acme/environments/Dev/hosts/web1"}`,
 	"organizations.create": `{"name": "other"}`, "groups.update": `{"users": [{"username": "new"}]}`, "environment.groups.update": `{"users": []}`,
 	"host.groups.update": `{"users": []}`, "applicationkeys.create": `{"name": "other", "method": "TOKEN", "group": "users"}`,
@@ -138,7 +139,7 @@ func (s *site) try(r spec.Route) answer {
 	if strings.HasPrefix(pattern, "/users/") {
 		pattern = strings.Replace(pattern, "{name}", "t", 1)
 	}
-	if strings.HasPrefix(pattern, "/quotas/") {
+	if strings.HasPrefix(pattern, "/quotas/") || strings.HasPrefix(pattern, "/suspensions/") {
 		pattern = strings.Replace(pattern, "{name}", "acme", 1)
 	}
 	path := strings.Replace(inTable.Replace(pattern), "{org}", "acme", 1) + "?dry_run=true&name=other"

@@ -42,6 +42,8 @@ type endpoint struct {
 	dryRunField  bool // the body may ask for a dry run, too
 	siteLog      bool // recorded in the site's log, since the organization's log is deleted
 
+	whileSuspended bool // works in a suspended organization: for administrators of the site, or for the owner of its address
+
 	// read answers from one view of the state.
 	read readFunc
 	// write runs in a transaction, and again after a conflict.

@@ -20,6 +20,7 @@ func endpoints() map[string]endpoint {
 		fleetEndpoints(),
 		discoveryEndpoints(),
 		sshEndpoints(),
+		tenantEndpoints(),
 		rolloutEndpoints(), actionEndpoints(), siteEndpoints(), libraryEndpoints(),
 		documentEndpoints(), runEndpoints(), designEndpoints(),
 		hostEndpoints(), contextEndpoints(), instanceEndpoints(), changeEndpoints(), complianceEndpoints(),
@@ -75,9 +76,9 @@ func organizationEndpoints() map[string]endpoint {
 			}
 			return document.Organization(tx, row, c.show(auth.Admin)), nil
 		})},
-		"organizations.show": reading(auth.SeeName, marksSecrets, func(c *call, r state.Reader, at scope) (any, error) {
+		"organizations.show": {need: auth.SeeName, secrets: marksSecrets, whileSuspended: true, read: func(c *call, r state.Reader, at scope) (any, error) {
 			return c.organization(r, at.org), nil
-		}),
+		}},
 		"organizations.update": changing(auth.Manage, marksSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
 			doc, err := model.Decode[struct {
 				Name *string `json:"name"`
@@ -95,7 +96,7 @@ func organizationEndpoints() map[string]endpoint {
 			}
 			return c.organization(tx, row), nil
 		}),
-		"organizations.delete": {need: auth.Manage, secrets: noSecrets, siteLog: true, markDeleted: markOrganizationDeleted, write: func(_ *call, tx *state.Tx, at scope) (any, error) {
+		"organizations.delete": {need: auth.Manage, secrets: noSecrets, siteLog: true, whileSuspended: true, markDeleted: markOrganizationDeleted, write: func(_ *call, tx *state.Tx, at scope) (any, error) {
 			return nil, orchestrate.DeleteOrganization(tx, at.org.ID)
 		}},
 		"access.set": acting(auth.Manage, holdsSecrets, func(_ *call, tx *state.Tx, at scope) (any, error) {
@@ -114,8 +115,15 @@ func organizationEndpoints() map[string]endpoint {
 }
 
 // organization returns the document of an organization as the caller may see it. Without the right, it has no hidden environments,
-// secret settings or access keys. Callers with rights only further down see little more than the name.
+// secret settings or access keys. Callers with rights only further down see little more than the name, and so do all
+// while it is suspended.
 func (c *call) organization(r state.Reader, row *model.OrganizationRow) model.Organization {
+	if row.Suspended != nil {
+		return model.Organization{
+			UUID: row.ID, Version: row.Version, Name: row.Name, Suspended: row.Suspended,
+			Environments: []string{}, Groups: model.GroupNames(), Settings: []model.Setting{},
+		}
+	}
 	g := c.caller.grantsOf(r, row.ID)
 	role := g.role("", "")
 	doc := document.Organization(r, row, c.show(role))

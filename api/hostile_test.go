@@ -315,7 +315,7 @@ func (w *hostileSite) texts(t *testing.T) {
 		}
 		switch r.Name {
 		case "account.sessions.create", "organizations.export", "host.preview", "quotas.update", "users.password", "users.update", "account.register", "account.identities.link", "enroltokens.create",
-			"purchased.update":
+			"purchased.update", "suspensions.set":
 			continue // they have none of these fields, or check the account first
 		}
 		path := w.path(r, func(_, v string) string { return v })

@@ -4,6 +4,7 @@ import (
 	"github.com/muster-hq/muster/api/auth"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/account"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -37,6 +38,9 @@ func withInvitation(f func(tx *state.Tx, orgID string, user *model.UserRow) (any
 		orgID, err := account.InvitingOrganization(tx, c.params["organization"], user)
 		if err != nil {
 			return nil, err
+		}
+		if lookup.Suspended(tx, orgID) {
+			return nil, errSuspended()
 		}
 		c.invitedTo = orgID
 		return f(tx, orgID, user)

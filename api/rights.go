@@ -12,13 +12,13 @@ import (
 )
 
 // rights lists what the caller may do in each organization, and in each environment and host where it is in a group.
-// It leaves out what is hidden from the caller.
+// It leaves out what is hidden from the caller, and suspended organizations.
 func (c caller) rights(r state.Reader) []spec.Right {
 	all := []spec.Right{}
 	for _, org := range lookup.Organizations(r) {
 		g := c.grantsOf(r, org.ID)
 		role := g.role("", "")
-		if !role.May(auth.SeeName) {
+		if !role.May(auth.SeeName) || org.Suspended != nil {
 			continue
 		}
 		right := spec.Right{Organization: org.Name, May: allowedActions(role)}

@@ -85,6 +85,9 @@ func (c *call) scope(r state.Reader) (at scope, err error) {
 	if err := c.charge(r, at.org.ID); err != nil {
 		return at, err
 	}
+	if err := c.checkNotSuspended(at.org); err != nil {
+		return at, err
+	}
 	if err := c.envScope(r, &at); err != nil {
 		return at, err
 	}

@@ -276,7 +276,7 @@ func newLog() *slog.Logger { return slog.New(slog.DiscardHandler) }
 func (s *site) rowsLeft() map[string]int {
 	s.t.Helper()
 	out := map[string]int{}
-	site := map[string]bool{"user": true}
+	site := map[string]bool{"user": true, "usage": true}
 	if err := state.Rows(s.db.Local(), func(r state.RawRow) error {
 		if !strings.HasPrefix(r.Table, "_") && !site[r.Table] {
 			out[r.Table]++

@@ -110,6 +110,9 @@ func (c *call) mayUseHost(r state.Reader, orgID, hostID string) error {
 	if !at.role.May(auth.ReadSecret) {
 		return forbidden()
 	}
+	if err := c.checkNotSuspended(at.org); err != nil {
+		return err
+	}
 	return c.checkSeesMachine(r, at)
 }
 

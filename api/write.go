@@ -104,7 +104,7 @@ func (c *call) checkMayWrite(view *state.View, key *idempotencyKey) error {
 		}
 		_, err = c.scope(view)
 	}
-	if row := key.stored(view); row != nil && !isTooMany(err) {
+	if row := key.stored(view); row != nil && !isTooMany(err) && !isSuspended(err) {
 		return key.beginReplay(row)
 	}
 	return err

@@ -11,6 +11,7 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -64,6 +65,8 @@ func (d *Dispatcher) admit(ctx context.Context, row *model.DiscoveryRow, e wire.
 	switch err := c.Trim(); {
 	case err != nil:
 		return nil, err
+	case lookup.Suspended(view, row.OrgID):
+		return nil, notYetError(orchestrate.ErrSuspended.Error())
 	case !row.On():
 		return nil, notYetError("discovery is off in this environment")
 	case slices.Contains(row.Rejected, c.Code):

@@ -44,6 +44,9 @@ func (d *Dispatcher) onEnrol(ctx context.Context, l *link, m bus.Delivery) error
 		})
 		return err
 	})
+	if errors.Is(err, orchestrate.ErrSuspended) {
+		return d.answerEnrol(ctx, l, token.OrgID, e, nil, notYetError(err.Error()))
+	}
 	if err != nil && transient(err) {
 		return fmt.Errorf("enrol agent %s: %w", e.Agent, err)
 	}

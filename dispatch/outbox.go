@@ -13,6 +13,7 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -229,6 +230,10 @@ func (o *outbox) sendDue(ctx context.Context, view *state.View) time.Time {
 		if o.d.isCopied(view, order.AgentID) {
 			continue // the other machine may have begun it
 		}
+		if !order.Answered && !order.Cancel && lookup.Suspended(view, order.OrgID) {
+			delete(o.attempts, order.ID) // so it is sent at once when the organization is resumed
+			continue
+		}
 		a := o.attempts[order.ID]
 		switch {
 		case a == nil:
@@ -300,7 +305,7 @@ func (d *Dispatcher) maxBackoff(agentID string) time.Duration {
 // publish publishes an order, or closes it if it has expired before the agent answered.
 func (o *outbox) publish(ctx context.Context, view *state.View, order *model.Order, again bool) {
 	log := o.d.log.With("order", order.ID, "agent", order.AgentID, "change", order.ChangeID)
-	if !order.Answered && view.Now().After(order.Expires) {
+	if !order.Answered && view.Now().After(agents.OrderExpiry(view, order)) {
 		err := o.d.cfg.Store.Update(ctx, func(tx *state.Tx) error {
 			_, err := agents.ExpireOrder(tx, order.ID)
 			return err
@@ -340,7 +345,7 @@ func encodeOrder(r state.Reader, o *model.Order) ([]byte, error) {
 	}
 	w := wire.Order{
 		ID: o.ID, Agent: o.AgentID, Epoch: o.Epoch, Term: o.Term, Sequence: o.Sequence,
-		Issued: o.Issued, Expires: o.Expires, ChangeNum: c.OrderNum, ChangeID: c.ID, Cancel: o.Cancel,
+		Issued: o.Issued, Expires: agents.OrderExpiry(r, o), ChangeNum: c.OrderNum, ChangeID: c.ID, Cancel: o.Cancel,
 	}
 	for _, catalog := range c.Catalogs {
 		w.Catalogs = append(w.Catalogs, wire.Catalog{Digest: catalog.Digest, Steps: catalog.Tasks})

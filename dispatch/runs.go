@@ -12,6 +12,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/rules/inventory"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -69,6 +70,9 @@ func (s *runSender) findDue(view *state.View) (due []runRequest, more bool) {
 	var runs []inventory.Run
 	attempts, ofAgent, ofOrganization, now := map[runAgent]attempt{}, map[string]int{}, map[string]int{}, time.Now()
 	for _, row := range slices.Backward(rows) {
+		if lookup.Suspended(view, row.OrgID) {
+			continue
+		}
 		run, err := inventory.LoadRun(view, row)
 		if err != nil { // the organization is being deleted
 			continue

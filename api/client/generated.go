@@ -4075,6 +4075,43 @@ func (c *Client) DeleteQuota(ctx context.Context, name string, opts ...Option) e
 	return c.request("quotas.delete", "", opts, name).run(ctx)
 }
 
+// SuspendOrganization suspends an organization, or replaces the reason.
+//
+//	PUT /suspensions/{name}
+func (c *Client) SuspendOrganization(ctx context.Context, name string, body model.Suspension, opts ...Option) (model.Suspension, error) {
+	return result[model.Suspension](ctx, c.request("suspensions.set", "", opts, name).json(body))
+}
+
+// ResumeOrganization ends the suspension of an organization.
+//
+//	DELETE /suspensions/{name}
+func (c *Client) ResumeOrganization(ctx context.Context, name string, opts ...Option) error {
+	return c.request("suspensions.delete", "", opts, name).run(ctx)
+}
+
+// ListSiteUsage returns the usage of all organizations for each day, including deleted ones. It returns CSV to a client that accepts text/csv.
+//
+//	GET /usage
+//
+// Options:
+//   - [WithOrganization]: Only the organizations with this name.
+//   - [WithFrom]: First day in UTC, such as 2026-01-01; by default 30 days before the last.
+//   - [WithTo]: Last day in UTC; by default today.
+func (c *Client) ListSiteUsage(ctx context.Context, opts ...Option) ([]model.Usage, error) {
+	return items[model.Usage](ctx, c.request("usage.list", "", opts))
+}
+
+// ListUsage returns the usage of an organization for each day, to its administrators. It returns CSV to a client that accepts text/csv.
+//
+//	GET /organizations/{org}/usage
+//
+// Options:
+//   - [WithFrom]: First day in UTC, such as 2026-01-01; by default 30 days before the last.
+//   - [WithTo]: Last day in UTC; by default today.
+func (c *Client) ListUsage(ctx context.Context, org string, opts ...Option) ([]model.Usage, error) {
+	return items[model.Usage](ctx, c.request("organizations.usage.list", "", opts, org))
+}
+
 // GetOpenAPI returns the route table as an OpenAPI 3.1 document.
 //
 //	GET /openapi.json
@@ -4521,6 +4558,9 @@ func WithOrEmpty(value bool) Option { return withQuery("or_empty", value) }
 
 // WithOrder sets the query parameter order.
 func WithOrder(value string) Option { return withQuery("order", value) }
+
+// WithOrganization sets the query parameter organization.
+func WithOrganization(value string) Option { return withQuery("organization", value) }
 
 // WithOther sets the query parameter other.
 func WithOther(value string) Option { return withQuery("other", value) }

@@ -88,6 +88,8 @@ type Account struct {
 
 	SessionExpires string  `json:"sessionExpires,omitempty"` // when this session ends
 	Rights         []Right `json:"rights"`                   // what the caller may do, and where
+
+	Suspended []model.SuspendedOrganization `json:"suspended,omitempty"` // the caller's suspended organizations, which Rights leaves out
 }
 
 // Right lists what the caller may do in an organization, environment or host. The innermost one that is listed decides.

@@ -198,6 +198,7 @@ func ownSiteRoutes() []Section {
 			{Name: "quotas.delete", Method: DELETE, Path: "/quotas/{name}", Status: 204,
 				Func: "DeleteQuota", Doc: "gives an organization the default quota."},
 		}},
+		tenantSection(),
 		{Own, "Documentation", []Row{
 			{Name: "openapi.show", Method: GET, Path: "/openapi.json", Status: 200, Public: true, Response: raw(MediaJSON),
 				Func: "GetOpenAPI", Doc: "returns the route table as an OpenAPI 3.1 document."},

@@ -12,6 +12,7 @@ import (
 	"github.com/muster-hq/muster/drivers"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
@@ -40,7 +41,7 @@ type attempt struct {
 
 // attempt calls the driver for the current step of w. The call ends when it has reported no progress for CallTimeout.
 func (j *job) attempt(ctx context.Context, view *state.View, w *model.MachineWork) result {
-	a := &attempt{job: j, view: view, w: w}
+	a := &attempt{job: j, view: view, w: withLimitsResumed(view, *w)}
 	var err error
 	if a.driver, a.call, err = j.cfg.callOf(view, w); err != nil {
 		return a.failed(err)
@@ -65,6 +66,15 @@ func (j *job) attempt(ctx context.Context, view *state.View, w *model.MachineWor
 	failure.Handle, failure.Gone = answer.Handle, answer.Gone
 	j.cfg.Log.Warn("a driver failed", "instance", j.id, "host", w.Name, "do", w.Do, "attempt", w.Attempts+1, "final", failure.Final, "error", failure.Error)
 	return failure
+}
+
+// withLimitsResumed returns work whose time limits count from the end of its organization's last suspension, if that is later.
+func withLimitsResumed(r state.Reader, w model.MachineWork) *model.MachineWork {
+	if !w.Since.IsZero() {
+		w.Since = lookup.LimitStart(r, w.OrgID, w.Since)
+	}
+	w.Asked = lookup.LimitStart(r, w.OrgID, w.Asked)
+	return &w
 }
 
 // failed converts an error, with the delay before the next attempt.
@@ -99,7 +109,11 @@ func (a *attempt) provision(ctx context.Context) (answer result, err error) {
 		return answer, err
 	}
 	if limit > 0 && !a.w.Since.IsZero() && time.Since(a.w.Since) >= limit {
-		return a.timedOut(limit), nil
+		answer = a.timedOut(limit)
+		if lookup.LimitStart(a.view, a.w.OrgID, a.w.Begun).After(a.w.Begun) {
+			answer.Error += ".\nThe organization was suspended meanwhile: if the machine has missed its installer, provision the host again"
+		}
+		return answer, nil
 	}
 	if failure, overdue := a.checkQuestion(); overdue {
 		return failure, nil

@@ -8,6 +8,7 @@ import (
 
 	"github.com/muster-hq/muster/drivers"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
@@ -48,6 +49,8 @@ func (j *job) run(ctx context.Context) {
 		switch {
 		case !ok:
 			return
+		case lookup.Suspended(view, w.OrgID):
+			wait(ctx, ws, nil, time.Time{})
 		case j.corrected(view, w):
 			j.commit(ctx, func(tx *state.Tx) error { return orchestrate.ResumeMachine(tx, j.id, j.mark) })
 		case w.Failed, awaitsPredecessor(view, w):
@@ -96,7 +99,7 @@ func (j *job) step(ctx context.Context, platformID string) {
 	}
 	ws, view := state.NewWatchSet(), j.cfg.Store.Local()
 	w, ok := j.work(view.Watched(ws))
-	if !ok || w.Failed {
+	if !ok || w.Failed || lookup.Suspended(view, w.OrgID) {
 		release()
 		return
 	}

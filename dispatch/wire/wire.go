@@ -255,7 +255,7 @@ type Refusal struct {
 	Agent   string `json:"agent"`
 	Reason  string `json:"reason"`
 	Deleted bool   `json:"deleted,omitempty"` // answers Enrol.Again: the machine may enrol with new keys
-	// NotYet tells a machine without a token to ask again. Reason is then "" if the machine is on the waiting list.
+	// NotYet means that the machine should ask again. Reason is then "" if the machine is on the waiting list.
 	NotYet bool `json:"notYet,omitempty"`
 }
 

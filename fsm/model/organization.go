@@ -20,6 +20,8 @@ type Organization struct {
 	Settings     []Setting `json:"settings" createonly:"muster setting"`
 	Waves        Waves     `json:"waves,omitzero"` // default for writes that change several hosts
 	DriftRule
+
+	Suspended *Suspension `json:"suspended,omitempty" readonly:"true"` // set while it is suspended; the document then has little else
 }
 
 // OrganizationRow is the row of an organization.
@@ -34,6 +36,9 @@ type OrganizationRow struct {
 	Waves       Waves     `json:"waves,omitzero"`
 	DriftRule
 
+	// Suspended is set while the organization is suspended, and Resumed is when the last suspension ended.
+	Suspended *Suspension `json:"suspended,omitempty"`
+	Resumed   time.Time   `json:"resumed,omitzero"`
 	// Importing is set during an import, in which the organization has a temporary name and is invisible.
 	Importing *Importing `json:"importing,omitempty"`
 	// Deleting is set while the organization is being deleted. It is invisible then.

@@ -59,6 +59,8 @@ type QuotaUse struct {
 	Quota        Quota    `json:"quota"`
 	Used         QuotaHas `json:"used"`
 	Default      bool     `json:"default"` // the default quota applies
+
+	Suspended *Suspension `json:"suspended,omitempty"` // set while the organization is suspended
 }
 
 // QuotaHas is the usage of an organization.

@@ -96,11 +96,11 @@ func userType() Type {
 func organizationType() Type {
 	return Type{
 		Name: "organization", Title: "organization", Path: "organizations", Route: "organizations", Param: "org", NameField: "name",
-		New: func() any { return &Organization{} }, Settings: true, Computed: []string{"environments", "groups", "access"},
+		New: func() any { return &Organization{} }, Settings: true, Computed: []string{"environments", "groups", "access", "suspended"},
 		Command: Command{
 			Noun: "organization", Argument: "ORGANIZATION", Summary: "Organizations: owners of environments, applications and groups",
 			Example: "  muster organization create acme --description 'ACME Ltd'\n  muster organization list -o name",
-			Columns: []Column{{"NAME", "name"}, {"ENVIRONMENTS", "environments"}, {"DESCRIPTION", "description"}},
+			Columns: []Column{{"NAME", "name"}, {"ENVIRONMENTS", "environments"}, {"DESCRIPTION", "description"}, {"SUSPENDED", "suspended.reason"}},
 			Flags:   []Flag{descriptionFlag(), driftFlag()}, Waits: true,
 		},
 	}

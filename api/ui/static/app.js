@@ -11,20 +11,10 @@ import { closeDialogs, Dialogs } from "./parts/dialog.js";
 import { ErrorMessage } from "./parts/error.js";
 import { Layout } from "./parts/layout.js";
 import { Notifications, notify } from "./parts/notification.js";
-import { EmptyState, Page } from "./parts/page.js";
 import { Screen } from "./parts/screen.js";
 import { SignIn, SignInDialog } from "./parts/sign-in.js";
 
 const startError = signal(undefined);
-
-function NotFound() {
-  return html`
-    <${Page} title="Not found" />
-    <${EmptyState} text="There is nothing at this address, or you have no access to it.">
-      <a class="btn primary" href="/">Go to the overview</a>
-    <//>
-  `;
-}
 
 function App() {
   const { screen, params, isPublic } = route.value;
@@ -42,7 +32,7 @@ function App() {
   if (isPublic) return html`<${Screen} key=${key} file=${screen} props=${params} />`;
   if (!account.value) return html`<${SignIn} />`;
   return html`
-    <${Layout}>${found ? html`<${Screen} key=${key} file=${screen} props=${params} />` : html`<${NotFound} />`}<//>
+    <${Layout}><${Screen} key=${key + found} file=${found ? screen : "not-found"} props=${params} /><//>
     <${Dialogs} />
     <${Notifications} />
     ${(signInNeeded.value || expiresSoon.value) && html`<${SignInDialog} />`}

@@ -10,6 +10,7 @@ import (
 	"unicode"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -50,8 +51,11 @@ func ExecutionOf(r state.Reader, row *model.RolloutHostRow, name string) (*model
 	return state.Get[model.ExecutionRow](r, model.ExecutionKey(row.Rollout, row.HostID, name))
 }
 
-// Halted reports whether an execution has not begun, and its rollout keeps it from beginning.
+// Halted reports whether an execution has not begun, and its rollout or a suspension keeps it from beginning.
 func Halted(r state.Reader, e *model.ExecutionRow) bool {
+	if e.Token == "" && lookup.Suspended(r, e.OrgID) {
+		return true
+	}
 	if !e.BeginsTurn || e.Token != "" {
 		return false
 	}
@@ -69,7 +73,7 @@ func Overdue(r state.Reader, e *model.ExecutionRow, now time.Time) string {
 		return "interrupted: its agent was deleted"
 	case !enrolled:
 		return "not run: its agent was deleted"
-	case now.Before(e.Deadline()):
+	case now.Before(e.Deadline()), !begun && !lookup.LimitPassed(r, e.OrgID, e.Created, e.Expires, now):
 		return ""
 	case begun:
 		return "interrupted: it began, but the agent has not reported its end"

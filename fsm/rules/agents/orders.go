@@ -3,7 +3,9 @@ package agents
 
 import (
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/notify"
+	"github.com/muster-hq/muster/fsm/rules/usage"
 	"github.com/muster-hq/muster/fsm/state"
 	"time"
 )
@@ -35,6 +37,11 @@ func NextOrder(tx *state.Tx, hostID, id string, term uint64, ttl time.Duration) 
 		return nil, false, err
 	}
 	change, _ := state.Edit[model.Change](tx, first.ID)
+	if change.Started.IsZero() { // after a restore, a change may get a second order
+		if err := usage.CountChange(tx, agent.OrgID); err != nil {
+			return nil, false, err
+		}
+	}
 	change.Order, change.Started = id, tx.Now()
 	if err := state.Put(tx, change); err != nil {
 		return nil, false, err
@@ -57,13 +64,18 @@ func FirstOpen(r state.Reader, hostID string) *model.Change {
 	return first
 }
 
+// OrderExpiry returns until when an agent may begin an order. The time begins again when its organization is resumed.
+func OrderExpiry(r state.Reader, o *model.Order) time.Time {
+	return o.Expires.Add(lookup.LimitStart(r, o.OrgID, o.Issued).Sub(o.Issued))
+}
+
 // ExpireOrder closes an expired order to which its agent never replied: its tasks fail. It returns false if the agent has replied.
 func ExpireOrder(tx *state.Tx, id string) (bool, error) {
 	o, ok := state.Edit[model.Order](tx, id)
-	if !ok || o.Done || o.Answered || tx.Now().Before(o.Expires) {
+	if !ok || o.Done || o.Answered || lookup.Suspended(tx, o.OrgID) || tx.Now().Before(OrderExpiry(tx, o)) {
 		return false, nil
 	}
-	return true, CloseOrder(tx, o, ExpiredPrefix+"the agent did not answer before "+o.Expires.UTC().Format(time.RFC3339)+"; retry the change once the machine is reachable", false)
+	return true, CloseOrder(tx, o, ExpiredPrefix+"the agent did not answer before "+OrderExpiry(tx, o).UTC().Format(time.RFC3339)+"; retry the change once the machine is reachable", false)
 }
 
 // RefuseOrder closes an order that cannot be sent, for instance because it is too large: its tasks fail with the reason. It

@@ -5,11 +5,16 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Withheld returns why a change without an order may not get one yet, or "": its rollout holds it back, or its host is paused.
+// Withheld returns why a change without an order may not get one yet, or "": its rollout holds it back, its host is paused, or its
+// organization is suspended.
 func Withheld(r state.Reader, c *model.Change) string {
+	if lookup.Suspended(r, c.OrgID) {
+		return "the organization is suspended"
+	}
 	if h, ok := state.Get[model.HostRow](r, c.HostID); ok && h.Pause != nil {
 		return h.Pause.String()
 	}

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -26,7 +27,7 @@ func CleanRuns(ctx context.Context, u state.Updater, view *state.View) error {
 			if ended[run.OrgID]++; ended[run.OrgID] > keptRuns {
 				err = deleteRun(ctx, u, run.ID)
 			}
-		} else if view.Now().After(run.Expires) {
+		} else if lookup.LimitPassed(view, run.OrgID, run.Created, run.Expires.Sub(run.Created), view.Now()) {
 			err = u.Update(ctx, func(tx *state.Tx) error { return EndRun(tx, run.ID, model.RunExpired) })
 		}
 		if err != nil {

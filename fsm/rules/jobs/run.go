@@ -37,6 +37,7 @@ func Due(r state.Reader, now time.Time) (due []string, next time.Time) {
 	for _, j := range state.List[model.JobRow](r, model.ScheduledJobs) {
 		switch {
 		case !lookup.OrganizationThere(r, j.OrgID): // it is being imported
+		case lookup.Suspended(r, j.OrgID):
 		case !j.Next.After(now):
 			due = append(due, j.ID)
 		case next.IsZero() || j.Next.Before(next):
@@ -75,7 +76,7 @@ func ScheduleEarlier(tx *state.Tx, id string) error {
 // Missed runs are not repeated. After an error, call FailDue in another transaction.
 func RunDue(tx *state.Tx, id string, w World) error {
 	j, ok := state.Edit[model.JobRow](tx, id)
-	if !ok || j.Next.IsZero() || j.Next.After(tx.Now()) || !lookup.OrganizationThere(tx, j.OrgID) {
+	if !ok || j.Next.IsZero() || j.Next.After(tx.Now()) || !lookup.OrganizationThere(tx, j.OrgID) || lookup.Suspended(tx, j.OrgID) {
 		return nil
 	}
 	tx.SetActor("job " + j.Name)

@@ -228,3 +228,22 @@ func TestUpdateByAnotherActorDoesNotReachMoreHosts(t *testing.T) {
 		t.Errorf("after a change of the selector the actor is %s", got)
 	}
 }
+
+func TestJobRunsOnceAfterASuspension(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, 1)
+	s.Do(s.create(restartNginx + `, "q": "h00", "cron": "0 0 1 1 *"`))
+	s.Do(rulestest.Suspend(s.Org))
+	s.Advance(3 * 366 * 24 * time.Hour)
+	s.runDue()
+	s.Do(func(tx *state.Tx) error { return jobs.RunDue(tx, s.job().ID, s.world()) }) // the leader has found it due just before
+	if runs := s.job().Runs; runs != 0 {
+		t.Fatalf("%d runs during the suspension", runs)
+	}
+	s.Do(rulestest.Resume(s.Org))
+	s.runDue()
+	s.Do(func(tx *state.Tx) error { return jobs.RunDue(tx, s.job().ID, s.world()) })
+	if j := s.job(); j.Runs != 1 || j.Error != "" {
+		t.Errorf("%d runs: %s", j.Runs, j.Error)
+	}
+}

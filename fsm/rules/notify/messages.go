@@ -50,7 +50,7 @@ func (m *Message) OrgID() string { return m.Deliveries[0].OrgID }
 
 // DueMessages returns messages to be sent now, and the time until the next one, or 0. Of each webhook there are at most as many as may be
 // sent to it at once. Those to webhooks and channels that work come first, then new ones, then the oldest. orphaned lists deliveries
-// without a target.
+// without a target. The messages of suspended organizations wait.
 func DueMessages(r state.Reader) (due []Message, orphaned []string, next time.Duration) {
 	waiting, targets, longest := map[string][]*model.Delivery{}, map[string]*Message{}, slices.Max(retries())
 	for _, d := range state.List[model.Delivery](r, model.AllDeliveries) {
@@ -63,6 +63,7 @@ func DueMessages(r state.Reader) (due []Message, orphaned []string, next time.Du
 		switch {
 		case to == nil:
 			orphaned = append(orphaned, d.ID)
+		case lookup.Suspended(r, d.OrgID):
 		case wait > 0 && wait < 2*longest: // a longer pause began before the cluster's time was set back
 			if next == 0 || wait < next {
 				next = wait
@@ -203,7 +204,7 @@ func recordFailure(tx *state.Tx, d *model.Delivery, rec *model.DeliveryRecord) e
 		h = &model.WebhookHealth{HookID: d.HookID, OrgID: d.OrgID, Since: tx.Now()}
 	}
 	h.Error = rec.Error
-	if !h.Disabled && tx.Now().Sub(h.Since) > disableAfter {
+	if !h.Disabled && lookup.LimitPassed(tx.Untracked(), d.OrgID, h.Since, disableAfter, tx.Now()) {
 		h.Disabled = true
 		if err := logHook(tx, d, fmt.Sprintf("it is disabled, because it failed for %d days (%s): update it to enable it again", int(disableAfter/(24*time.Hour)), h.Error)); err != nil {
 			return err

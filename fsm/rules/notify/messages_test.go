@@ -11,6 +11,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/notify"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/fsm/state/statetest"
 )
@@ -243,5 +244,28 @@ func TestMessageIsDueAfterTheClusterTimeWasSetBack(t *testing.T) {
 	})
 	if due := s.due(); len(due) != 1 {
 		t.Errorf("due: %+v", due)
+	}
+}
+
+func TestMessagesWaitWhileOrganizationIsSuspended(t *testing.T) {
+	s := newSite(t)
+	s.environment("one")
+	s.attempt(s.due()[0], "refused")
+	s.do(rulestest.Suspend(s.org))
+	s.do(func(tx *state.Tx) error { return notify.Organization(tx, model.NoticeError, s.org, "host", "failed") })
+	s.now = s.now.AddDate(0, 1, 0)
+	if due, orphaned, _ := notify.DueMessages(s.db.Local()); len(due)+len(orphaned) > 0 {
+		t.Fatalf("due: %+v, orphaned: %v", due, orphaned)
+	}
+	s.do(rulestest.Resume(s.org))
+	due := s.due()
+	if len(due) != 2 {
+		t.Fatalf("due: %+v", due)
+	}
+	for _, m := range due {
+		s.attempt(m, "refused")
+	}
+	if h := s.health(); h.Failing.Disabled || h.Waiting != 1 {
+		t.Errorf("the suspension counted as failures: %+v", h.Failing)
 	}
 }

@@ -102,8 +102,9 @@ func (u *ChangeCleaner) Expire(ctx context.Context) (expired int, err error) {
 }
 
 // awaySince returns since when the agent of a change's host is disconnected, and whether both that and the change are older than before.
+// A change counts as new when its organization is resumed.
 func awaySince(r state.Reader, c *model.Change, before time.Time) (time.Time, bool) {
-	if !c.Created.Before(before) {
+	if !c.Created.Before(before) || lookup.Suspended(r, c.OrgID) || !lookup.LimitStart(r, c.OrgID, c.Created).Before(before) {
 		return time.Time{}, false
 	}
 	a, ok := state.Find[model.Agent](r, model.AgentOfHost(c.HostID))

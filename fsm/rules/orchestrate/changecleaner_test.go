@@ -244,3 +244,21 @@ func TestUnresolvedFailuresAreKept(t *testing.T) {
 	}
 	is(model.HostReady)
 }
+
+func TestSuspensionDoesNotCountTowardsTheExpiryOfAChange(t *testing.T) {
+	t.Parallel()
+	u := newCleanerWorld(t, orchestrate.ChangeRetention{Expiry: time.Hour})
+	u.Draft(u.member("a", "web1", false), 1)
+	expectExpired := func(after time.Duration, want int) {
+		t.Helper()
+		u.pass(after)
+		if n, err := u.work.Expire(t.Context()); n != want || err != nil {
+			t.Fatalf("%d changes expired, want %d: %v", n, want, err)
+		}
+	}
+	u.Do(rulestest.Suspend(u.Org))
+	expectExpired(5*time.Hour, 0)
+	u.Do(rulestest.Resume(u.Org))
+	expectExpired(50*time.Minute, 0)
+	expectExpired(20*time.Minute, 1)
+}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/usage"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -68,6 +69,9 @@ func MarkOrganizationDeleted(tx *state.Tx, orgID string) error {
 		return err
 	}
 	if err := checkDeletable(tx, o, nil); err != nil {
+		return err
+	}
+	if err := usage.Close(tx, o); err != nil {
 		return err
 	}
 	o, _ = state.Edit[model.OrganizationRow](tx, orgID)

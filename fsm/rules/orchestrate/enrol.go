@@ -148,7 +148,7 @@ func knownProperties(h *model.HostRow, i *model.InstanceRow, facts map[string]st
 // than the token allows (gainByName). One that has an agent is not. A name proves nothing: any holder of the token could claim it.
 //
 // Errors, which are shown at the machine: NotFound (the token), Forbidden (used up, expired, gainByName), Conflict (the name), Invalid (the name),
-// Gone (answers e.Again: yes).
+// Gone (answers e.Again: yes), ErrSuspended.
 func Enrol(tx *state.Tx, e Enrolment) (*model.Agent, error) {
 	token, ok := state.Edit[model.EnrolToken](tx, e.TokenID)
 	if ok {
@@ -180,6 +180,9 @@ func Enrol(tx *state.Tx, e Enrolment) (*model.Agent, error) {
 
 // enrolWith enrols a new agent with a valid token, which need not be stored.
 func enrolWith(tx *state.Tx, token *model.EnrolToken, e Enrolment) (*model.Agent, error) {
+	if lookup.Suspended(tx, token.OrgID) {
+		return nil, ErrSuspended
+	}
 	host, err := hostOfEnrolment(tx, token, e)
 	if err != nil {
 		return nil, err

@@ -35,7 +35,7 @@ func CheckAddresses(r state.Reader, instanceID string, addresses []string) error
 func AwaitedBoot(r state.Reader, i *model.InstanceRow) (*model.MachineWork, bool) {
 	w, ok := state.Get[model.MachineWork](r, i.ID)
 	return w, ok && i.Provisioning && w.Do == model.ActionCreate && w.Step == model.StepCall && !w.Failed &&
-		w.Installer != "done" && w.Installer != "failed" && lookup.OrganizationThere(r, i.OrgID)
+		w.Installer != "done" && w.Installer != "failed" && lookup.OrganizationThere(r, i.OrgID) && !lookup.Suspended(r, i.OrgID)
 }
 
 // NetworkBoot is a request of a machine that boots from the network.

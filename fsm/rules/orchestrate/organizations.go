@@ -6,6 +6,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/usage"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -125,6 +126,9 @@ func DeleteOrganization(tx *state.Tx, orgID string) error {
 		return err
 	}
 	if err := checkDeletable(tx, o, nil); err != nil {
+		return err
+	}
+	if err := usage.Close(tx, o); err != nil {
 		return err
 	}
 	deleteRow(tx, o)

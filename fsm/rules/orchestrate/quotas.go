@@ -21,7 +21,7 @@ func QuotaOf(r state.Reader, orgID string) model.Quota {
 // DescribeQuota returns the quota of an organization and its usage.
 func DescribeQuota(r state.Reader, o *model.OrganizationRow) model.QuotaUse {
 	_, own := state.Get[model.QuotaRow](r, o.ID)
-	return model.QuotaUse{Organization: o.Name, Quota: QuotaOf(r, o.ID), Default: !own, Used: model.QuotaHas{
+	return model.QuotaUse{Organization: o.Name, Quota: QuotaOf(r, o.ID), Default: !own, Suspended: o.Suspended, Used: model.QuotaHas{
 		Hosts:           len(state.Keys[model.HostRow](r, model.HostsOfOrganization(o.ID))),
 		Applications:    len(state.Keys[model.ApplicationRow](r, model.ObjectsOf(o.ID))),
 		ChangesInFlight: changesInFlight(r, o.ID), Bytes: state.StoredBytes(r, o.ID),

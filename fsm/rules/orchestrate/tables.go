@@ -93,6 +93,7 @@ func tables() []state.TableDef {
 		internal(inClear, state.TableOptions[model.WebhookHealth]{}),
 		internal(sealed, state.TableOptions[model.MailRow]{}),
 		internal(inClear, state.TableOptions[model.EventMark]{}),
+		internal(inClear, state.TableOptions[model.UsageRow]{Unmetered: true}),
 		internal(inClear, state.TableOptions[model.BusRow]{Event: busEvent}),
 	}
 }

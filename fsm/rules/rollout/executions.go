@@ -7,6 +7,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/rules/inventory"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/allow"
 )
@@ -139,6 +140,10 @@ func (w World) nextExecutions(r state.Reader, s status) step {
 	if len(pending) == 0 {
 		return step{}
 	}
+	limit := s.action.execution(ro.Action).Expires
+	if !ro.Expires.IsZero() {
+		ro.Expires = lookup.LimitStart(r, ro.OrgID, ro.Expires.Add(-limit)).Add(limit)
+	}
 	if !ro.Expires.IsZero() && !r.Now().Before(ro.Expires) {
 		return step{rollout: &ro, rows: pending, each: giveUp(func(row *model.RolloutHostRow) string {
 			if why := s.waitsFor(r, row); why != "" {
@@ -158,7 +163,7 @@ func (w World) nextExecutions(r state.Reader, s status) step {
 	case next.rollout != nil || !next.at.IsZero():
 		return next
 	case ro.Expires.IsZero() && len(ready) == 0 && !(ro.InWaves() && s.has(model.RolloutRunning)):
-		ro.Expires = r.Now().Add(s.action.execution(ro.Action).Expires)
+		ro.Expires = r.Now().Add(limit)
 		return step{rollout: &ro}
 	}
 	return step{at: ro.Expires}

@@ -164,3 +164,19 @@ func (w *World) PutSetting(o model.Owner, key, value string) Write {
 		return orchestrate.BulkSettings(tx, o, []model.Setting{PlainSetting(key, value)}, true, orchestrate.Trigger{Handlers: true})
 	}
 }
+
+// Suspend returns the write that suspends an organization.
+func Suspend(orgID string) Write {
+	return func(tx *state.Tx) error {
+		o, _ := state.Get[model.OrganizationRow](tx, orgID)
+		return Err(orchestrate.Suspend(tx, o, "unpaid"))
+	}
+}
+
+// Resume returns the write that ends the suspension of an organization.
+func Resume(orgID string) Write {
+	return func(tx *state.Tx) error {
+		o, _ := state.Get[model.OrganizationRow](tx, orgID)
+		return orchestrate.Resume(tx, o)
+	}
+}

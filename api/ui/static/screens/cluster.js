@@ -158,8 +158,7 @@ function changeLogLevel() {
 
 function Diagnostics() {
   const { data, error } = useData("/cluster/loglevel", { on: [], every: refreshMs });
-  const level = ({ node, level, until }) =>
-    html`<p>${node}: ${level ?? "no response"}${until && `, until ${clock(until)}`}</p>`;
+  const level = ({ node, level, until }) => html`<p>${node}: ${level ?? "no response"}${until && `, until ${clock(until)}`}</p>`;
   return html`
     <${Card} title="Diagnostics">
       <${Option} title="Log level" action=${{ label: "Change level", run: changeLogLevel }}>

@@ -1,4 +1,5 @@
 import { html, useLayoutEffect, useState } from "../vendor/preact.js";
+import { preferences } from "../preferences.js";
 import { navigate, orgURL } from "../router.js";
 import { organization } from "../routes.js";
 import { account, loadAccount } from "../session.js";
@@ -28,9 +29,10 @@ const NoOrganization = () => html`
   <//>
 `;
 
-/** Home leads to the last organization, or helps to get the first one. */
+/** Home leads to the last organization, even if it is suspended, or helps to get the first one. */
 export default function Home() {
-  const org = organization.value;
+  const suspended = account.value.suspended?.map((one) => one.organization) ?? [];
+  const org = suspended.find((name) => name === preferences.value.organization) ?? organization.value ?? suspended[0];
   useLayoutEffect(() => org && navigate(orgURL(org), { replace: true }), [org]);
   if (org) return null;
   return html`

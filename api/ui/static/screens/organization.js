@@ -11,6 +11,7 @@ import { ErrorMessage } from "../parts/error.js";
 import { Card } from "../parts/page.js";
 import { editQuota, limits, usageOf } from "../parts/quota.js";
 import { Time } from "../parts/time.js";
+import { UsageCard } from "../parts/usage.js";
 import { wavesFields, wavesText } from "../parts/waves.js";
 import { confirmWrite } from "../parts/write.js";
 import { importOrganization } from "./organizations.js";
@@ -80,7 +81,7 @@ function Data({ org }) {
   `;
 }
 
-/** Organization shows the defaults, the quota and the data of an organization. */
+/** Organization shows the defaults, the quota, the usage and the data of an organization. */
 export default function Organization({ org }) {
   const { data: doc, error } = useData(orgPath(org), { on: ["organization"] });
   const { data: use, error: quotaError } = useData(orgPath(org, "quota"));
@@ -99,7 +100,7 @@ export default function Organization({ org }) {
       <${Card} title="Quota" note=${use?.default && "the site's default"} actions=${button(use && account.value.admin && editQuota(use), "s")}>
         ${Object.entries(limits).map(([field, title]) => html`<${Option} title=${title}>${use && usageOf(use, field)}<//>`)}
       <//>
-      ${manages && html`<${Data} org=${org} />`}
+      ${manages && html`<${UsageCard} org=${org} /><${Data} org=${org} />`}
     </div>
   `;
 }

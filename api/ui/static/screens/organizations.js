@@ -11,6 +11,8 @@ import { Field } from "../parts/field.js";
 import { List } from "../parts/list.js";
 import { EmptyState, Page } from "../parts/page.js";
 import { editQuota, limits, SiteTabs, usageOf } from "../parts/quota.js";
+import { resumption, suspension } from "../parts/suspension.js";
+import { UsageCard } from "../parts/usage.js";
 
 function addOrganization() {
   openForm({
@@ -57,10 +59,14 @@ export function importOrganization() {
 function actionsOf(use) {
   const name = use.organization;
   const reset = { verb: "Reset", what: `the quota of ${name} to the default`, path: apiPath("quotas", name) };
-  return [editQuota(use), !use.default && deletion({ ...reset, command: command("organization", "quota", "delete", name) })];
+  return [
+    editQuota(use),
+    !use.default && deletion({ ...reset, command: command("organization", "quota", "delete", name) }),
+    use.suspended ? resumption(name) : suspension(name),
+  ];
 }
 
-/** Organizations shows what each organization of the site uses of its quota. */
+/** Organizations shows what each organization of the site uses of its quota, and what it has used. */
 export default function Organizations() {
   const usage = (field) => ({ title: limits[field], value: (use) => use.used[field], cell: (use) => usageOf(use, field) });
   const columns = [
@@ -69,6 +75,7 @@ export default function Organizations() {
     }),
     ...["hosts", "applications", "bytes", "changesInFlight"].map(usage),
     { title: "Quota", value: (use) => (use.default ? "Default" : "Own") },
+    { title: "State", value: (use) => (use.suspended ? `Suspended: ${use.suspended.reason}` : "Active") },
     menuColumn(actionsOf, "organization"),
   ];
   return html`
@@ -76,7 +83,9 @@ export default function Organizations() {
       ${button({ label: "Import", run: importOrganization })}${button({ label: "Add organization", run: addOrganization }, "primary")}
     <//>
     <${SiteTabs} current="organizations" />
-    <${List} source=${useData("/quotas/", { on: [] })} noun="organization" columns=${columns} rowKey=${(use) => use.organization}
-      empty=${html`<${EmptyState} text="An organization has its own hosts, applications and people." />`} />
+    <div class="stack"><div><${List} source=${useData("/quotas/", { on: [] })} noun="organization" columns=${columns} rowKey=${(use) => use.organization}
+      empty=${html`<${EmptyState} text="An organization has its own hosts, applications and people." />`} /></div>
+      <${UsageCard} />
+    </div>
   `;
 }

@@ -24,6 +24,7 @@ func uncovered() map[string]string {
 		"hosts.run":                         "muster run asks for it as rollouts.start",
 		"rollouts.live.show":                "needs a command that is running: TestCommandsShowBoundedOutputAndLeaveTheHostAlone",
 		"sites.apply":                       "needs a site folder: TestSiteIsOneRolloutWithOneChangePerHost",
+		"organizations.usage.list":          "for those who may not read /usage/: TestAdministratorOfAnOrganizationListsOnlyItsUsage",
 		"sites.list":                        "muster diff and muster apply ask for it",
 		"host.drift.resource.reapply":       "muster drift reapply asks for it as host.drift.reapply",
 		"host.machine.timeline.show":        "used by muster machine provision --wait",
@@ -220,7 +221,8 @@ func hostLines(lines map[string]string, file string) {
 func siteLines(lines map[string]string, file string) {
 	for row, line := range map[string]string{
 		"access.set": "organization reset-access x", "tree.settings.list": "setting tree", "quota.show": "organization quota mine",
-		"metrics.show":            "organization metrics x",
+		"metrics.show":    "organization metrics x",
+		"suspensions.set": "organization suspend x --reason r", "suspensions.delete": "organization resume x", "usage.list": "organization usage",
 		"platforms.machines.list": "platform machines x", "host.machine.adopt": "machine adopt h x -E e",
 		"platforms.dhcp.show": "platform show x --dhcp", "platforms.images.show": "platform images x", "platforms.driver.image_parameters.show": "platform image-parameters x",
 		"distributions.lock": "distribution lock x", "distributions.unlock": "distribution unlock x",

@@ -42,6 +42,7 @@ func (n noun) extend(c *command) {
 		c.sub = append(c.sub, organizationExport(), organizationImport(), organizationKey(), searchCommand(), typeCommand("quota"),
 			command{use: "metrics " + name, short: "Print the gauges that Prometheus can scrape for an organization", route: "metrics.show", raw: true},
 			command{use: "reset-access " + name, short: "Create a new secret key for agents and boot media", route: "access.set", columns: columns("ACCESS KEY", "accessKey", "SECRET KEY", "secretKey")})
+		c.sub = append(c.sub, tenantCommands()...)
 	case "hostgroup":
 		c.use = "group"
 	case "environment":

@@ -73,7 +73,7 @@ var types = sync.OnceValue(func() []model.Type {
 			Noun: "quota", Argument: "ORGANIZATION", Summary: "Quotas of organizations, and how much of them is used",
 			Example: "  muster organization quota mine -O acme\n  muster organization quota update acme -f quota.yaml      # administrators of the site\n  muster organization quota delete acme                    # back to the default",
 			Columns: columns("ORGANIZATION", "organization", "HOSTS", "used.hosts", "OF", "quota.hosts", "APPLICATIONS", "used.applications", "OF", "quota.applications",
-				"BYTES", "used.bytes", "OF", "quota.bytes", "CHANGES", "used.changesInFlight", "OF", "quota.changesInFlight", "DEFAULT", "default"),
+				"BYTES", "used.bytes", "OF", "quota.bytes", "CHANGES", "used.changesInFlight", "OF", "quota.changesInFlight", "DEFAULT", "default", "SUSPENDED", "suspended.reason"),
 		}},
 	)
 })

@@ -32,6 +32,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/fleet"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/rollout"
+	"github.com/muster-hq/muster/fsm/rules/usage"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/atomicfile"
 	"github.com/muster-hq/muster/internal/limits"
@@ -79,6 +80,7 @@ func (d *duties) list() []cluster.NamedDuty {
 		{Name: "waivers and questions", Run: func(ctx context.Context, lead *cluster.Lead) error { return drift.Run(ctx, lead) }},
 		{Name: "deletions", Run: d.onNode(deleteMarked)},
 		{Name: "host states", Run: d.reportHostStates},
+		{Name: "usage", Run: func(ctx context.Context, lead *cluster.Lead) error { return usage.Run(ctx, lead) }},
 		{Name: "logs", Run: d.compactLogs},
 		{Name: "changes", Run: d.cleanChanges},
 		{Name: "backups", Run: d.onNode(d.uploadBackups)},

@@ -1,0 +1,142 @@
+package api
+
+import (
+	"bytes"
+	"encoding/csv"
+	"errors"
+	"net/http"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/muster-hq/muster/api/auth"
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/usage"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// usualDays is the length of a period without a first day.
+const usualDays = 31
+
+func tenantEndpoints() map[string]endpoint {
+	return map[string]endpoint{
+		"suspensions.set": {site: true, body: objectBody, secrets: noSecrets, overQuota: true, write: withBody(suspend)},
+		"suspensions.delete": {site: true, secrets: noSecrets, overQuota: true, write: func(c *call, tx *state.Tx, _ scope) (any, error) {
+			o, err := lookup.OrganizationByName(tx, c.params["name"])
+			if err != nil {
+				return nil, err
+			}
+			c.summary = "resumed organizations/" + o.Name
+			return nil, orchestrate.Resume(tx, o)
+		}},
+		"usage.list": {site: true, secrets: noSecrets, read: reportUsage(func(c *call, r state.Reader, _ scope, p usage.Period) ([]model.Usage, error) {
+			return usage.All(r, c.query.Get("organization"), p)
+		})},
+		"organizations.usage.list": reading(auth.Manage, noSecrets, reportUsage(func(_ *call, r state.Reader, at scope, p usage.Period) ([]model.Usage, error) {
+			return usage.Of(r, at.org.ID, p), nil
+		})),
+	}
+}
+
+func suspend(c *call, tx *state.Tx, _ scope, doc model.Suspension) (any, error) {
+	o, err := lookup.OrganizationByName(tx, c.params["name"])
+	if err != nil {
+		return nil, err
+	}
+	c.summary = "suspended organizations/" + o.Name + ": " + doc.Reason
+	return orchestrate.Suspend(tx, o, doc.Reason)
+}
+
+// checkNotSuspended returns Forbidden with the reason if an organization is suspended. Call it only for callers who may see the organization.
+func (c *call) checkNotSuspended(o *model.OrganizationRow) error {
+	if o.Suspended == nil || c.endpoint.whileSuspended && c.caller.admin() {
+		return nil
+	}
+	return suspendedError{model.Errorf(model.Forbidden, "organization %q is suspended: %s", o.Name, o.Suspended.Reason)}
+}
+
+// errSuspended is the error for callers who are no members, and may not know the reason.
+func errSuspended() error {
+	return suspendedError{model.Errorf(model.Forbidden, "the organization is suspended: try again once it is resumed")}
+}
+
+// suspendedError is the refusal of a request to a suspended organization.
+type suspendedError struct{ error }
+
+func (e suspendedError) Unwrap() error { return e.error }
+
+func isSuspended(err error) bool { return errors.As(err, new(suspendedError)) }
+
+// suspensions returns the suspended organizations in which the caller is a member.
+func (c caller) suspensions(r state.Reader) (all []model.SuspendedOrganization) {
+	for _, o := range lookup.Organizations(r) {
+		if o.Suspended != nil && c.grantsOf(r, o.ID).role("", "").May(auth.SeeName) {
+			all = append(all, model.SuspendedOrganization{Organization: o.Name, Suspension: *o.Suspended})
+		}
+	}
+	return all
+}
+
+// reportUsage answers the days that find returns for the period of the request, as JSON or as CSV.
+func reportUsage(find func(c *call, r state.Reader, at scope, p usage.Period) ([]model.Usage, error)) readFunc {
+	return func(c *call, r state.Reader, at scope) (any, error) {
+		p, err := c.period(r.Now())
+		if err != nil {
+			return nil, err
+		}
+		days, err := find(c, r, at, p)
+		if err != nil {
+			return nil, err
+		}
+		if strings.Contains(c.req.Header.Get("Accept"), spec.MediaCSV) {
+			return usageCSV(days)
+		}
+		return list(days), nil
+	}
+}
+
+// period returns the days that the parameters from and to select. Error: Invalid.
+func (c *call) period(now time.Time) (p usage.Period, err error) {
+	day := func(name string, otherwise time.Time) (time.Time, error) {
+		if !c.query.Has(name) {
+			return otherwise, nil
+		}
+		t, err := time.Parse(time.DateOnly, c.query.Get(name))
+		if err != nil {
+			return t, model.Errorf(model.Invalid, "%s: give a day like 2026-01-31, not %.40q", name, c.query.Get(name))
+		}
+		return t, nil
+	}
+	if p.To, err = day("to", now.UTC().Truncate(usage.Day)); err != nil {
+		return p, err
+	}
+	p.From, err = day("from", p.To.AddDate(0, 0, 1-usualDays))
+	switch {
+	case err != nil:
+	case p.From.After(p.To):
+		err = model.Errorf(model.Invalid, "from: give a day that is not after %s", p.To.Format(time.DateOnly))
+	case p.To.Sub(p.From) >= usage.KeptDays*usage.Day:
+		err = model.Errorf(model.Invalid, "from, to: give a period of at most %d days", usage.KeptDays)
+	}
+	return p, err
+}
+
+// usageCSV returns usage as CSV, with the names of its JSON fields as the heading.
+func usageCSV(days []model.Usage) (reply, error) {
+	rows := [][]string{{"day", "organization", "uuid", "deleted", "hostHours", "peakHosts", "changes", "bytes"}}
+	for _, d := range days {
+		if strings.IndexAny(d.Organization, "=+-@") == 0 { // a spreadsheet would run it as a formula
+			d.Organization = "'" + d.Organization
+		}
+		rows = append(rows, []string{
+			d.Day, d.Organization, d.UUID, strconv.FormatBool(d.Deleted),
+			strconv.Itoa(d.HostHours), strconv.Itoa(d.PeakHosts), strconv.Itoa(d.Changes), strconv.FormatInt(d.Bytes, 10),
+		})
+	}
+	var b bytes.Buffer
+	err := csv.NewWriter(&b).WriteAll(rows)
+	return reply{status: http.StatusOK, kind: spec.MediaCSV + "; charset=utf-8", body: b.Bytes()}, err
+}

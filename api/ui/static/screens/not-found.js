@@ -1,0 +1,39 @@
+import { html, useEffect } from "../vendor/preact.js";
+import { orgURL } from "../router.js";
+import { account, loadAccount, organizations } from "../session.js";
+import { button } from "../parts/admin.js";
+import { Card, EmptyState, Page } from "../parts/page.js";
+import { resumption } from "../parts/suspension.js";
+import { Time } from "../parts/time.js";
+
+const askEveryMs = 5000;
+
+/** Suspended shows the reason of a suspension. No events arrive meanwhile, so it asks whether the suspension has ended. */
+function Suspended({ organization, reason, since }) {
+  useEffect(() => {
+    const timer = setInterval(() => document.hidden || loadAccount().catch(() => {}), askEveryMs);
+    return () => clearInterval(timer);
+  }, []);
+  return html`
+    <${Page} title="${organization} is suspended" command="muster organization list" />
+    <${Card}>
+      <${EmptyState} title="Reason" text=${reason}>
+        <p class="muted">Suspended <${Time} value=${since} />. Its machines keep running, and its work waits until it is resumed.</p>
+        ${button(account.value.admin && resumption(organization), "primary")}
+        ${organizations.value.slice(0, 5).map((name) => html`<a class="btn" href=${orgURL(name)}>Go to ${name}</a>`)}
+      <//>
+    <//>
+  `;
+}
+
+/** NotFound stands in for a screen that does not exist, or whose organization the user cannot use. */
+export default function NotFound({ org }) {
+  const suspension = account.value.suspended?.find(({ organization }) => organization === org);
+  if (suspension) return html`<${Suspended} ...${suspension} />`;
+  return html`
+    <${Page} title="Not found" />
+    <${EmptyState} text="There is nothing at this address, or you have no access to it.">
+      <a class="btn primary" href="/">Go to the overview</a>
+    <//>
+  `;
+}

@@ -1,0 +1,45 @@
+package provision_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/rulestest"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+func TestFakeMachineIsNeitherCreatedNorOverdueDuringASuspension(t *testing.T) {
+	t.Parallel()
+	onHypervisor(t, func(w *fixture, h *fakeHypervisor) {
+		w.do(func(tx *state.Tx) error {
+			if err := orchestrate.Provision(tx, w.org, w.host, w.driver); err != nil {
+				return err
+			}
+			return rulestest.Suspend(w.org)(tx)
+		})
+		pass(time.Hour)
+		if n := h.count("create"); n > 0 {
+			w.t.Fatalf("%d calls", n)
+		}
+		w.do(rulestest.Resume(w.org))
+		pass(time.Minute)
+		w.do(rulestest.Suspend(w.org))
+		pass(5 * time.Hour)
+		w.do(rulestest.Resume(w.org))
+		pass(89 * time.Minute)
+		w.want(model.HostProvisioning, model.InstanceStarting, "")
+		pass(2 * time.Minute)
+		w.want(model.HostError, model.InstanceError, "was suspended meanwhile")
+	})
+}
+
+func TestMachineGetsNoInstallerDuringASuspension(t *testing.T) {
+	onRack(t, func(r *rack, _ string) {
+		r.do(rulestest.Suspend(r.org))
+		r.wantDisk("during the suspension")
+		r.do(rulestest.Resume(r.org))
+		r.wantInstaller("afterwards")
+	})
+}

@@ -1,0 +1,36 @@
+package orchestrate
+
+import (
+	"cmp"
+	"errors"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/notify"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// ErrSuspended is the error of an enrolment that has to wait until the organization is resumed.
+var ErrSuspended = errors.New("the organization is suspended")
+
+// Suspend suspends an organization, or replaces the reason of its suspension. Error: Invalid.
+func Suspend(tx *state.Tx, org *model.OrganizationRow, reason string) (model.Suspension, error) {
+	o, s := *org, model.Suspension{Reason: reason, Since: tx.Now()}
+	if err := s.Validate(); err != nil {
+		return s, err
+	}
+	if o.Suspended != nil {
+		s.Since = o.Suspended.Since
+	}
+	o.Suspended, o.Version = &s, o.Version+1
+	return s, cmp.Or(state.Put(tx, &o), notify.Log(tx, model.NotificationLogOf(o.ID), "", "", "the organization was suspended: "+reason))
+}
+
+// Resume ends the suspension of an organization. Error: Conflict (it is not suspended).
+func Resume(tx *state.Tx, org *model.OrganizationRow) error {
+	if org.Suspended == nil {
+		return model.Errorf(model.Conflict, "organization %q is not suspended", org.Name)
+	}
+	o := *org
+	o.Suspended, o.Resumed, o.Version = nil, tx.Now(), o.Version+1
+	return cmp.Or(state.Put(tx, &o), notify.Log(tx, model.NotificationLogOf(o.ID), "", "", "the organization was resumed"))
+}

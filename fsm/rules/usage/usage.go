@@ -1,0 +1,156 @@
+// Package usage records what each organization uses on each day, and reports it. See DESIGN.md.
+package usage
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// KeptDays is how many past rows an organization keeps, and for how many days they outlive it.
+const KeptDays = 400
+
+// Day is the length of a day in UTC.
+const Day = 24 * time.Hour
+
+// CountChange counts a change in the transaction that sends it to an agent.
+func CountChange(tx *state.Tx, orgID string) error {
+	return update(tx, orgID, func(row *model.UsageRow) { row.Changes++ })
+}
+
+// Close ends the usage of an organization. Call it in the transaction that deletes the organization, before the deletion.
+func Close(tx *state.Tx, o *model.OrganizationRow) error {
+	return update(tx, o.ID, func(row *model.UsageRow) {
+		measure(tx, o, row)
+		row.Hosts, row.Bytes, row.Deleted = 0, 0, true
+	})
+}
+
+// measure sets the present name and levels in a row of the present hour.
+func measure(tx *state.Tx, o *model.OrganizationRow, row *model.UsageRow) {
+	row.Name, row.Hosts, row.Bytes = o.Name, countHosts(tx.Untracked(), o.ID), state.StoredBytes(tx, o.ID)
+	row.HostHours += max(row.Hosts-row.HourHosts, 0)
+	row.HourHosts, row.PeakHosts, row.PeakBytes = max(row.HourHosts, row.Hosts), max(row.PeakHosts, row.Hosts), max(row.PeakBytes, row.Bytes)
+}
+
+func countHosts(r state.Reader, orgID string) int {
+	return len(state.Keys[model.HostRow](r, model.HostsOfOrganization(orgID)))
+}
+
+// update brings the latest row of an organization to the present hour, edits it, and stores it.
+func update(tx *state.Tx, orgID string, edit func(*model.UsageRow)) error {
+	hour := tx.Now().UTC().Truncate(time.Hour)
+	row := model.UsageRow{OrgID: orgID, Hour: hour}
+	if latest, ok := state.Get[model.UsageRow](tx, orgID); ok {
+		row = *latest
+	}
+	switch today := hour.Truncate(Day); {
+	case row.Hour.Before(today):
+		if err := archive(tx, row); err != nil {
+			return err
+		}
+	case row.Hour.Sub(today) >= Day:
+		row = rewind(tx, row, hour)
+	}
+	row = advance(row, hour)
+	edit(&row)
+	return state.Put(tx, &row)
+}
+
+// archive stores the row of a day that has ended, and deletes the oldest ones beyond KeptDays.
+func archive(tx *state.Tx, row model.UsageRow) error {
+	keys := state.Keys[model.UsageRow](tx, model.ObjectsOf(row.OrgID))
+	for _, key := range keys[:max(len(keys)+1-KeptDays, 0)] {
+		state.Delete[model.UsageRow](tx, key)
+	}
+	row.Past, row.Name = true, ""
+	return state.Put(tx, &row)
+}
+
+// rewind returns the row of the present day after the cluster's time was set back. It takes over the changes of later days, and deletes
+// their rows.
+func rewind(tx *state.Tx, latest model.UsageRow, hour time.Time) model.UsageRow {
+	today, changes := hour.Truncate(Day), latest.Changes
+	row := model.UsageRow{OrgID: latest.OrgID, Hour: hour}
+	for _, past := range state.List[model.UsageRow](tx, model.ObjectsOf(latest.OrgID)) {
+		if past.Hour.Sub(today) < Day {
+			row = advance(*past, hour)
+		} else {
+			changes += past.Changes
+		}
+		if !past.Hour.Before(today) {
+			state.Delete[model.UsageRow](tx, past.Key())
+		}
+	}
+	row.Name, row.Past, row.Changes = latest.Name, false, row.Changes+changes
+	return row
+}
+
+// advance returns what a row is in a later hour if nothing changes meanwhile.
+func advance(row model.UsageRow, hour time.Time) model.UsageRow {
+	if !hour.After(row.Hour) {
+		return row
+	}
+	if start := hour.Truncate(Day); row.Hour.Before(start) {
+		row.Hour, row.HostHours, row.PeakHosts, row.PeakBytes, row.Changes = start, row.Hosts, row.Hosts, row.Bytes, 0
+	}
+	row.HostHours += row.Hosts * int(hour.Sub(row.Hour)/time.Hour)
+	row.Hour, row.HourHosts = hour, row.Hosts
+	return row
+}
+
+// Period is the days from From to To, including both. Each is the start of a day in UTC.
+type Period struct{ From, To time.Time }
+
+// Of returns the usage of an organization on each day of a period on which it existed, the oldest first.
+func Of(r state.Reader, orgID string, p Period) (days []model.Usage) {
+	latest, ok := state.Get[model.UsageRow](r, orgID)
+	if !ok {
+		return nil
+	}
+	name, end := nameOf(r, latest), r.Now().UTC().Truncate(time.Hour)
+	if latest.Deleted {
+		end = latest.Hour
+	}
+	rows := append(state.List[model.UsageRow](r, model.ObjectsOf(orgID)), latest)
+	for day := p.From; !day.After(p.To) && !day.After(end); day = day.Add(Day) {
+		last := slices.MinFunc([]time.Time{day.Add(Day - time.Hour), end}, time.Time.Compare)
+		for len(rows) > 1 && rows[1].Hour.Sub(day) < Day {
+			rows = rows[1:]
+		}
+		if rows[0].Hour.Sub(day) >= Day {
+			continue
+		}
+		row := advance(*rows[0], last)
+		days = append(days, model.Usage{
+			Day: day.Format(time.DateOnly), Organization: name, UUID: orgID, Deleted: latest.Deleted,
+			HostHours: row.HostHours, PeakHosts: row.PeakHosts, Changes: row.Changes, Bytes: row.PeakBytes,
+		})
+	}
+	return days
+}
+
+// All returns the usage of all organizations, or of those with a name, including deleted ones. It is sorted by day and name.
+// Error: NotFound.
+func All(r state.Reader, name string, p Period) (days []model.Usage, err error) {
+	if name != "" {
+		_, err = lookup.OrganizationByName(r, name)
+	}
+	for _, latest := range state.List[model.UsageRow](r, model.LatestUsage) {
+		if name == "" || name == nameOf(r, latest) {
+			days, err = append(days, Of(r, latest.OrgID, p)...), nil
+		}
+	}
+	slices.SortStableFunc(days, func(a, b model.Usage) int {
+		return cmp.Or(cmp.Compare(a.Day, b.Day), cmp.Compare(a.Organization, b.Organization))
+	})
+	return days, err
+}
+
+func nameOf(r state.Reader, latest *model.UsageRow) string {
+	return cmp.Or(lookup.OrganizationName(r, latest.OrgID), latest.Name)
+}
