@@ -45,6 +45,21 @@ TARGETS ?= linux_amd64 linux_arm64 darwin_arm64 windows_amd64
 release: ## archives, packages, images, chart, SBOM and checksums in dist/, signed with the SSH key in the file RELEASE_KEY; see RELEASING.md
 	@scripts/release '$(VERSION)' $(TARGETS)
 
+.PHONY: image up down
+IMAGE_ARCH ?= $(shell go env GOARCH)
+
+image: SERVER_ARCHS = $(IMAGE_ARCH)
+image: packages ## the container image in dist/muster-image.tar, for this processor or IMAGE_ARCH; needs no Docker
+	go run ./deploy/image/build -version '$(VERSION)' -arch $(IMAGE_ARCH) -muster .cache/packages/muster-linux-$(IMAGE_ARCH) -o dist/muster-image.tar
+
+up: ## three nodes behind HAProxy in Docker, and how to sign in; BUS=rabbitmq adds RabbitMQ
+	@deploy/compose/compose version >/dev/null
+	@$(MAKE) --no-print-directory build image
+	@deploy/compose/up dist/muster-image.tar
+
+down: ## stop and remove the containers of make up; DATA=delete also deletes their data
+	@deploy/compose/compose down $(if $(filter delete,$(DATA)),--volumes)
+
 setup: ## install what test-lab and check need, after asking (root on Debian; elsewhere says what is missing)
 	@scripts/setup-lab
 

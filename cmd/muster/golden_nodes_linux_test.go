@@ -250,7 +250,7 @@ func TestPublishedClientBehindHAProxy(t *testing.T) {
 		t.Run(how.name, func(t *testing.T) {
 			machines := filepath.Join(t.TempDir(), "machines")
 			all := farmNodes(t, machines, "--drain", "3s")
-			c := newComodit(t, dir, "http://"+haproxy(t, all, how.repeats)+"/api", all[0].passwordFile())
+			c := newComodit(t, dir, "http://"+haproxy(t, how.repeats, all[0].http, all[1].http, all[2].http)+"/api", all[0].passwordFile())
 			c.machines = machines
 			done := make(chan struct{})
 			go func() {

@@ -5,7 +5,9 @@ package main
 import (
 	"context"
 	"fmt"
+	"io"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -20,13 +22,12 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/internal/freeport"
-	"github.com/muster-hq/muster/internal/lab/pages"
 	"github.com/muster-hq/muster/internal/poll"
 )
 
-// haproxy starts HAProxy with the configuration of docs/how-to/cluster.md for these nodes, and returns its address. Without repeats it does
-// not repeat requests that got no response.
-func haproxy(t *testing.T, all []*process, repeats bool) string {
+// haproxy starts HAProxy with the part of deploy/haproxy/haproxy.cfg that serves the API, for the nodes at three addresses. It returns its
+// address. Without repeats it neither cuts off nor repeats requests.
+func haproxy(t *testing.T, repeats bool, nodes ...string) string {
 	t.Helper()
 	bin, err := exec.LookPath("haproxy")
 	if err != nil {
@@ -40,23 +41,24 @@ func haproxy(t *testing.T, all []*process, repeats bool) string {
 		t.Fatal(err)
 	}
 	addr := loopback + ":" + strconv.Itoa(port[0])
-	page := pages.File(t, repository, "/etc/haproxy/haproxy.cfg").Text
-	var conf strings.Builder
-	for line := range strings.Lines(page) {
-		word, _, _ := strings.Cut(strings.TrimSpace(line), " ")
-		switch {
-		case word == "server" || !repeats && word == "retry-on" || os.Getuid() != 0 && (word == "user" || word == "group"):
-		case word == "bind":
-			conf.WriteString("  bind " + addr + "\n")
-		default:
-			conf.WriteString(line)
-		}
+	text, err := os.ReadFile(filepath.Join(repository, "deploy", "haproxy", "haproxy.cfg"))
+	if err != nil {
+		t.Fatal(err)
 	}
-	for _, p := range all {
-		conf.WriteString("  server " + p.name + " " + p.http + "\n")
+	conf, _, _ := strings.Cut(string(text), "listen bus\n")
+	replace := []string{"bind :80 ", "bind " + addr + " ", "abns@muster", "abns@muster" + strconv.Itoa(port[0]), "fd-hard-limit 100000", "maxconn 200", "option httplog", "no log"}
+	for i, node := range nodes {
+		replace = append(replace, fmt.Sprintf(`"$NODE%d":8000`, i+1), node)
 	}
+	if !repeats {
+		replace = append(replace, " retry-on ", " # ", "on-marked-down shutdown-sessions", "")
+	}
+	if os.Getuid() != 0 {
+		replace = append(replace, " user haproxy", "", " group haproxy", "")
+	}
+	conf = strings.NewReplacer(replace...).Replace(conf)
 	file := filepath.Join(t.TempDir(), "haproxy.cfg")
-	if err := os.WriteFile(file, []byte(conf.String()), 0o600); err != nil {
+	if err := os.WriteFile(file, []byte(conf), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	log := &output{}
@@ -134,7 +136,7 @@ func TestRollingRestartBehindHAProxy(t *testing.T) {
 		cancel()
 		wg.Wait()
 	}
-	under("stopped", haproxy(t, all, false), func() {
+	under("stopped", haproxy(t, false, all[0].http, all[1].http, all[2].http), func() {
 		for _, p := range all {
 			led := p.probe("/leaderz") == 200
 			if err := p.end(syscall.SIGTERM); err != nil {
@@ -146,7 +148,7 @@ func TestRollingRestartBehindHAProxy(t *testing.T) {
 			again(p)
 		}
 	})
-	under("killed", haproxy(t, all, true), func() {
+	under("killed", haproxy(t, true, all[0].http, all[1].http, all[2].http), func() {
 		before := wrote.Load()
 		poll.Until(t, "writes through the second HAProxy", func() bool { return wrote.Load() > before+20 })
 		i := slices.IndexFunc(all, func(p *process) bool { return p.probe("/leaderz") == 200 })
@@ -165,4 +167,46 @@ func TestRollingRestartBehindHAProxy(t *testing.T) {
 		t.Errorf("%d organizations exist, %d were acknowledged: %v", len(there), wrote.Load(), err)
 	}
 	t.Logf("%d writes, each read again", wrote.Load())
+}
+
+// A write without a key is never repeated. It must still succeed if its node stops being ready meanwhile, as in a rolling restart.
+func TestHAProxyLetsUnreadyFakeNodeFinishItsRequests(t *testing.T) {
+	t.Parallel()
+	var unready, refusals atomic.Int32 // the number of the node that has the write, and its failed checks
+	var nodes []string
+	for i := range int32(3) {
+		node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			switch {
+			case r.Method == http.MethodPost:
+				if !unready.CompareAndSwap(0, i+1) {
+					t.Error("the write was repeated")
+				}
+				_ = poll.Wait(r.Context(), "failed checks", poll.Timeout, func(context.Context) (bool, error) { return refusals.Load() > 4, nil })
+			case r.URL.Path == "/readyz" && unready.Load() == i+1:
+				refusals.Add(1)
+				w.WriteHeader(http.StatusServiceUnavailable)
+			}
+			fmt.Fprint(w, i+1)
+		}))
+		t.Cleanup(node.Close)
+		nodes = append(nodes, node.Listener.Addr().String())
+	}
+	url := "http://" + haproxy(t, true, nodes...) + "/api/cluster"
+	responder := func(resp *http.Response, err error) string {
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer resp.Body.Close()
+		body, _ := io.ReadAll(resp.Body) // an error shows in the comparison
+		return string(body)
+	}
+	node := responder(http.Post(url, "text/plain", nil))
+	if node != fmt.Sprint(unready.Load()) {
+		t.Fatalf("the response to the write is %q", node)
+	}
+	for range 6 {
+		if responder(http.Get(url)) == node {
+			t.Fatal("the node got a new request while it was not ready")
+		}
+	}
 }

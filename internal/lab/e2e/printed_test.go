@@ -150,7 +150,7 @@ func (r *printedRig) startNode() {
 
 func (r *printedRig) startHAProxy(config pages.Block) {
 	r.sh("haproxy -c -f " + config.File)
-	r.sh("systemctl restart haproxy")
+	r.sh("echo BUS_BIND=:5673 >> /etc/default/haproxy; systemctl restart haproxy") // the node has the usual port
 	r.wait("HAProxy", "muster organization update acme --description 'all of it' --api http://localhost/api")
 
 	const plain, mark = "bind :80 ", "# with TLS: "

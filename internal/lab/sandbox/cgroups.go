@@ -41,7 +41,13 @@ func (g *cgroups) create() error {
 		if err := os.Mkdir(dir, 0o755); err != nil {
 			return err
 		}
-		if filepath.Base(filepath.Dir(dir)) != "cpuset" {
+		hierarchy := filepath.Base(filepath.Dir(dir))
+		if hierarchy == "cpu" { // by default, all its processes together would weigh as much as one outside
+			if err := os.WriteFile(filepath.Join(dir, "cpu.shares"), []byte("8192"), 0); err != nil {
+				return err
+			}
+		}
+		if hierarchy != "cpuset" {
 			continue
 		}
 		for _, name := range []string{"cpuset.cpus", "cpuset.mems"} { // no process can enter while they are empty

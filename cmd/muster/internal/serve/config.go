@@ -49,7 +49,7 @@ type config struct {
 	TrustedProxies    string
 	ProxyProtocol     bool
 
-	AdminPasswordFile string
+	AdminPasswordFile                string
 	OpenRegistration                 bool
 	SMTP, SMTPFrom, SMTPPasswordFile string
 	OIDC                             oidc
