@@ -28,7 +28,7 @@ services:
     restart: unless-stopped
     logging: {driver: local}
     ulimits: {nofile: 20000} # Erlang reserves memory for each
-    tmpfs: [/tmp]
+    tmpfs: ["/tmp:mode=1777", "/var/log/rabbitmq:mode=1777,size=64m"]
     volumes:
       - rabbitmq:/var/lib/rabbitmq
       - ../rabbitmq/rabbitmq.conf:/etc/rabbitmq/rabbitmq.conf:ro,z

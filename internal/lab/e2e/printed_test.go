@@ -204,7 +204,7 @@ func TestPrintedRabbitMQConfigurationStarts(t *testing.T) {
 		Nodes: 1, Host: n.Address, Prefix: inNetwork, Bus: settings["bus"], BusPasswordFile: settings["bus-password-file"],
 		Dial: func(_ context.Context, _, address string) (net.Conn, error) { return n.Dial(address) },
 	})
-	config = strings.ReplaceAll(config, "n1.example.com:8003", r.site.Nodes[0].Admin)
+	config = strings.ReplaceAll(config, "muster-admin:8003", r.site.Nodes[0].Admin)
 	b := rabbittest.StartAt(t, rabbittest.Options{Host: n.Address, Port: 5672, Prefix: inNetwork, Config: config})
 	for _, script := range users {
 		b.Shell(t, script)
