@@ -108,7 +108,10 @@ func (p prometheus) work(bus string) *site.Agent {
 	for _, c := range []struct{ result, path string }{{"succeeded", "/link"}, {"failed", "/file/link"}} {
 		link := map[string]any{"collection": "links", "name": "link", "attributes": map[string]string{"path": c.path, "target": "/srv"}}
 		p.call("applications.create", p.Params(), map[string]any{"name": c.result, "resources": []any{link}}, nil)
+		p.must(agent.Pause()) // it counts as connected until it has missed some heartbeats
 		p.call("host.applications.create", p.Params("host", "web1"), map[string]string{"application": c.result}, nil)
+		p.waitForData(`muster_change_oldest_due_seconds > 0`)
+		p.must(agent.Resume())
 		p.waitForData(fmt.Sprintf(`sum(muster_changes_finished_total{result=%q}) == 1`, c.result))
 	}
 	p.waitForData(`muster_deliveries_total{result="succeeded"} > 0`)
