@@ -99,7 +99,7 @@ func TestBundleAndLogLevelReachAllNodesAndNeedNoLeader(t *testing.T) {
 		t.Errorf("the levels are %q", levels)
 	}
 	secrets := append(plantSecrets(t, n1, pw, marker), marker)
-	bundle := func(present, missing []string) (warnings string) {
+	bundle := func(present, missing []string) {
 		t.Helper()
 		_, warnings, code := muster(t, n1.as(pw, "cluster", "debug", "bundle", file, "--seconds", "1")...)
 		if code != exitDone {
@@ -116,7 +116,7 @@ func TestBundleAndLogLevelReachAllNodesAndNeedNoLeader(t *testing.T) {
 		for _, node := range present {
 			for name, want := range map[string]string{
 				"settings.json": `"name": "` + node, "log.jsonl": `"node":"` + node, "warnings.jsonl": "the log level changes",
-				"goroutines.txt": "raft", "heap.pprof": "inuse_space", "cpu.pprof": "nanoseconds",
+				"metrics.txt": `muster_backup_last_success_timestamp_seconds{target="s3"} 0`, "goroutines.txt": "raft", "heap.pprof": "inuse_space", "cpu.pprof": "nanoseconds",
 			} {
 				if !strings.Contains(files[node+"/"+name], want) {
 					t.Errorf("%s/%s lacks %q; the index is %s", node, name, want, files["index.json"])
@@ -133,7 +133,6 @@ func TestBundleAndLogLevelReachAllNodesAndNeedNoLeader(t *testing.T) {
 		if len(index.Nodes) != 3 || !strings.Contains(files["n1/log.jsonl"], `"token":"(secret)"`) || !strings.Contains(files["status.json"], `"members"`) {
 			t.Errorf("the index is %+v, the status %s, and the log %s", index, files["status.json"], files["n1/log.jsonl"])
 		}
-		return warnings
 	}
 	bundle([]string{"n1", "n2", "n3"}, nil)
 
@@ -180,7 +179,11 @@ func TestHangupReloadsLevelAndSecretFilesAndKeepsValidOnes(t *testing.T) {
 	}
 	p := &process{node: n, bin: musterProgram(t), log: &output{}}
 	p.run()
-	t.Cleanup(func() { _ = p.cmd.Process.Kill(); t.Log(p.log) })
+	t.Cleanup(func() {
+		if _ = p.cmd.Process.Kill(); t.Failed() {
+			t.Log(p.log)
+		}
+	})
 	logs := func(patterns ...string) {
 		t.Helper()
 		for _, pattern := range patterns {

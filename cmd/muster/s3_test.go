@@ -162,6 +162,18 @@ func (d *disaster) moveLeadership(pw string) {
 	next.makeLeader(pw, next.name)
 }
 
+// metrics waits until the metrics of all nodes contain texts.
+func (d *disaster) metrics(n *node, texts ...string) {
+	d.t.Helper()
+	poll.Until(d.t, fmt.Sprint("the metrics ", texts), func() bool {
+		d.run(n, asFormerAdministrator+"muster cluster debug bundle bundle.tar.gz --seconds 0")
+		files := readBundle(d.t, filepath.Join(d.dir, "bundle.tar.gz"))
+		return !slices.ContainsFunc(d.nodes, func(n *node) bool {
+			return slices.ContainsFunc(texts, func(text string) bool { return !strings.Contains(files[n.name+"/metrics.txt"], text) })
+		})
+	})
+}
+
 // loseAllDisks runs the commands of the documentation's sections on restoring.
 func (s s3Server) loseAllDisks() {
 	t, d := s.t, newDisaster(s.t)
@@ -183,10 +195,12 @@ func (s s3Server) loseAllDisks() {
 			return b.Time == "" && b.Error != "" && strings.Contains(warnings, "SignatureDoesNotMatch: correct --backup-credentials-file")
 		})
 	}
+	d.metrics(first, `backup_last_success_timestamp_seconds{target="s3"} 0`, `backup_failing{target="s3"} 1`)
 	d.write("s3-credentials", s3Credentials(s3Secret))
 	d.startAgent("web", first)
 	d.have("s3cret before", "web")
 	oldest := waitForBackup(first, pw)
+	d.metrics(first, `backup_last_success_timestamp_seconds{target="s3"} 1.`, `backup_failing{target="s3"} 0`)
 	d.run(first, "muster cluster key export stale.keys --clear --data /var/lib/muster")
 
 	_, export, _ := strings.Cut(d.backUp, "\n")
@@ -227,7 +241,7 @@ func (s s3Server) loseAllDisks() {
 
 // refusals tries keys and objects that must give no snapshot.
 func (s s3Server) refusals(d *disaster, n *node, oldest, key string) {
-	t, file := s.t, filepath.Join(d.dir, "media/safe/muster.snapshot")
+	t, file := s.t, "/media/safe/muster.snapshot"
 	var all []backup.Object
 	must(t, json.Unmarshal([]byte(d.run(n, "muster cluster snapshot list -o json")), &all))
 	name := all[slices.IndexFunc(all, func(o backup.Object) bool { return o.Key == key })].Name
@@ -241,7 +255,7 @@ func (s s3Server) refusals(d *disaster, n *node, oldest, key string) {
 	d.run(n, "muster cluster key export new.keys --clear --data /var/lib/muster")
 	fails("verify "+file, "give --key-file")
 	fails("verify "+file+" --key-file new.keys", "does not decrypt")
-	content := []byte(mustRead(t, file))
+	content := []byte(mustRead(t, d.dir+file))
 	if bytes.Contains(content, []byte("acme")) {
 		t.Error("the backup is not encrypted")
 	}

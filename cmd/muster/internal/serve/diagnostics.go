@@ -62,7 +62,7 @@ func (m *server) answerMember(ctx context.Context, query []byte) ([]byte, error)
 
 // bundleFiles returns the names of a node's files in a debug bundle.
 func bundleFiles() []string {
-	return []string{"settings.json", "log.jsonl", "warnings.jsonl", "goroutines.txt", "heap.pprof", cpuProfile}
+	return []string{"settings.json", "log.jsonl", "warnings.jsonl", "metrics.txt", "goroutines.txt", "heap.pprof", cpuProfile}
 }
 
 // writeBundleFile writes one of bundleFiles. Profiles have call stacks and counts, but no arguments and no contents of memory.
@@ -76,6 +76,10 @@ func (m *server) writeBundleFile(ctx context.Context, w *bytes.Buffer, q memberQ
 	case "warnings.jsonl":
 		_, problems := m.cfg.logs.recent.get()
 		w.Write(maskSecrets(problems))
+	case "metrics.txt":
+		text, err := m.metrics.text()
+		w.Write(text)
+		return err
 	case "goroutines.txt":
 		return pprof.Lookup("goroutine").WriteTo(w, 1)
 	case "heap.pprof":
