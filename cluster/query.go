@@ -3,8 +3,24 @@ package cluster
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
+
+	"github.com/hashicorp/raft"
 )
+
+// KnownMembers is Members, and those that only raft knows. After a restart without a leader, the state may have none.
+func (n *Node) KnownMembers() []Member { return n.membersWith(n.servers()) }
+
+func (n *Node) membersWith(servers []raft.Server) []Member {
+	members := n.Members()
+	for _, srv := range servers {
+		if !slices.ContainsFunc(members, func(m Member) bool { return m.Name == nameOf(srv.ID) }) { // it has no row yet
+			members = append(members, memberOf(srv))
+		}
+	}
+	return members
+}
 
 // QueryMember calls Config.HandleMemberQuery on a member, which may be this node. It needs no leader, and does not retry. Query
 // and response must be smaller than 1 MiB.

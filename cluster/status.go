@@ -207,12 +207,8 @@ func (n *Node) Status(ctx context.Context) (*Status, error) {
 		Name: n.cfg.Name, ClusterID: n.ClusterID(), Leader: leader, Term: n.raft.CurrentTerm(), Epoch: n.store.Epoch(),
 		Schema: int(state.SchemaOf(n.Local())), Key: keyStatusOf(n.Local()), Healthy: leader != "",
 	}
-	members, servers := n.Members(), n.servers()
-	for _, srv := range servers {
-		if !slices.ContainsFunc(members, func(m Member) bool { return m.Name == nameOf(srv.ID) }) { // it has no row yet
-			members = append(members, memberOf(srv))
-		}
-	}
+	servers := n.servers()
+	members := n.membersWith(servers)
 	byName, infos := map[string]*MemberStatus{}, map[string]info{}
 	n.fetchInfos(ctx, members, func(m *Member, in info, err error) {
 		if err == nil {

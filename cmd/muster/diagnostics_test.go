@@ -157,6 +157,21 @@ func TestBundleAndLogLevelReachAllNodesAndNeedNoLeader(t *testing.T) {
 	if must(t, resp.Body.Close()); resp.StatusCode != http.StatusUnauthorized {
 		t.Errorf("a bundle without credentials: %d", resp.StatusCode)
 	}
+	n1.bundleAfterRestart()
+}
+
+// bundleAfterRestart restarts the last node of three, which then knows no users, and asks for a bundle by a signal.
+func (p *process) bundleAfterRestart() {
+	_ = p.end(syscall.SIGKILL)
+	p.log = &output{}
+	p.run()
+	poll.Until(p.t, "the node", func() bool { return strings.Contains(p.log.String(), "the node is up") })
+	must(p.t, p.cmd.Process.Signal(syscall.SIGUSR1))
+	poll.Until(p.t, "the bundle", func() bool { return strings.Contains(p.log.String(), "wrote a debug bundle") })
+	files := readBundle(p.t, filepath.Join(p.data, "bundle.tar.gz"))
+	if strings.Count(files["index.json"], `"missing": true`) != 2 || !strings.Contains(files["n1/log.jsonl"], "the node is up") {
+		p.t.Errorf("the index is %s", files["index.json"])
+	}
 }
 
 func TestHangupReloadsLevelAndSecretFilesAndKeepsValidOnes(t *testing.T) {

@@ -17,6 +17,9 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
+const bundleBySignal = `A node that was restarted while there is no leader may not know your credentials. Send it SIGUSR1, and it writes
+the bundle to DATA/bundle.tar.gz.`
+
 func bundleCommand() command {
 	return command{use: "bundle FILE", short: "Save the status, settings, logs, metrics and profiles of all nodes", run: saveBundle,
 		flags: func(f *pflag.FlagSet) {
@@ -26,7 +29,9 @@ func bundleCommand() command {
 a leader, and names the nodes that did not respond. It needs an administrator of the site.
 
 The bundle has no passwords, tokens, keys or values of settings. Its logs have the names of users, organizations and hosts, and
-the addresses of clients.`,
+the addresses of clients.
+
+` + bundleBySignal,
 		example: "  muster cluster debug bundle bundle.tar.gz --server n1:8000,n2:8000,n3:8000"}
 }
 
@@ -36,7 +41,10 @@ func saveBundle(s *session) error {
 		line := newStatusLine(s.cmd.ErrOrStderr())
 		line.set("collecting from all nodes, with CPU profiles of " + s.text("seconds") + " s")
 		err := s.cl.Stream(s.ctx, client.Op{Name: "cluster.debug.bundle", Query: url.Values{"seconds": {s.text("seconds")}}}, nil, 0, f)
-		if line.clear(); err != nil {
+		if line.clear(); model.CodeOf(err) == model.Unavailable {
+			s.note("%s", bundleBySignal)
+		}
+		if err != nil {
 			return err
 		}
 		if index, err = readBundleIndex(f); err != nil {

@@ -66,13 +66,14 @@ type config struct {
 	PlatformAllow, DriverDir string
 	PXE                      pxeConfig
 
-	version string          // of this program
-	scratch string          // of muster dev: the directory for agents on this machine
-	drivers *drivers.Set    // nil: those of an ordinary server
-	logs    *nodeLog        // nil: the log is not kept, and its level is fixed
-	secrets secretFiles     // set by openServer
-	hangups <-chan struct{} // receives at SIGHUP; may be nil
-	joining func()          // called when the ports are open and the node begins to wait for others; may be nil
+	version string           // of this program
+	scratch string           // of muster dev: the directory for agents on this machine
+	drivers *drivers.Set     // nil: those of an ordinary server
+	logs    *nodeLog         // nil: the log is not kept, and its level is fixed
+	secrets secretFiles      // set by openServer
+	bundles <-chan os.Signal // receives at SIGUSR1; may be nil
+	hangups <-chan struct{}  // receives at SIGHUP; may be nil
+	joining func()           // called when the ports are open and the node begins to wait for others; may be nil
 }
 
 // oidc configures the OpenID provider.

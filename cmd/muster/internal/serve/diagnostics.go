@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"path/filepath"
 	"regexp"
 	"runtime/pprof"
 	"strings"
@@ -20,6 +21,7 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/atomicfile"
 )
 
 // memberQuery is what a node asks another directly, as JSON: a file of a debug bundle, or else its spec.LogLevel.
@@ -150,7 +152,7 @@ func maskSecrets(text []byte) []byte {
 
 // askAll calls ask for all members at once, and returns the results in their order.
 func askAll[T any](n *cluster.Node, ask func(m cluster.Member) T) []T {
-	members := n.Members()
+	members := n.KnownMembers()
 	all := make([]T, len(members))
 	var wg sync.WaitGroup
 	for i, m := range members {
@@ -224,6 +226,39 @@ func decompressFile(compressed []byte) ([]byte, error) {
 		return nil, err
 	}
 	return io.ReadAll(io.LimitReader(z, maxBundleFile))
+}
+
+// saveBundles calls saveBundle at each SIGUSR1, until the server stops.
+func (m *server) saveBundles() {
+	for {
+		select {
+		case <-m.cfg.bundles:
+			m.saveBundle()
+		case <-m.run.Done():
+			return
+		}
+	}
+}
+
+// saveBundle writes a debug bundle into the data directory. It is the way in when the node cannot check credentials.
+func (m *server) saveBundle() {
+	m.mu.Lock()
+	c := m.core
+	m.mu.Unlock()
+	if c == nil {
+		return
+	}
+	var bundle bytes.Buffer
+	path := filepath.Join(m.cfg.Data, "bundle.tar.gz")
+	err := clusterAPI{m, c.cluster}.WriteBundle(m.run, &bundle, 5*time.Second)
+	if err == nil {
+		err = atomicfile.Write(path, bundle.Bytes())
+	}
+	if err != nil {
+		m.log.Error("SIGUSR1: no debug bundle was written", "error", err)
+		return
+	}
+	m.log.Warn("SIGUSR1: wrote a debug bundle", "file", path)
 }
 
 // WriteBundle writes a debug bundle as tar.gz. It writes nothing until all nodes have answered or timed out.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"os/signal"
 
 	"github.com/spf13/cobra"
 
@@ -52,7 +53,8 @@ The secret only admits nodes. To replace it, write another into the file on all 
 Every flag is also a key of the YAML file given with --config, and an environment variable: --bus-listen is
 bus-listen and MUSTER_BUS_LISTEN. Flags win over the environment, that over the file.
 
-SIGHUP reads the log level from that file again, and the files with passwords and certificates.`,
+SIGHUP reads the log level from that file again, and the files with passwords and certificates. SIGUSR1 writes a
+debug bundle to DATA/bundle.tar.gz.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if file == "" {
 				file = os.Getenv("MUSTER_CONFIG")
@@ -71,7 +73,10 @@ SIGHUP reads the log level from that file again, and the files with passwords an
 			logs.log = logs.log.With("node", cfg.Name)
 			hangups, stop := watchHangups(logs, func() (string, error) { return all.reread(file, "log-level") })
 			defer stop()
-			cfg.logs, cfg.hangups = logs, hangups
+			bundles := make(chan os.Signal, 1)
+			notifyBundleSignal(bundles)
+			defer signal.Stop(bundles)
+			cfg.logs, cfg.hangups, cfg.bundles = logs, hangups, bundles
 			return runServer(cmd.Context(), cfg, logs.log)
 		},
 	}
@@ -105,6 +110,7 @@ func runServer(ctx context.Context, cfg config, log *slog.Logger) error {
 	}
 	log.Info("the node is up", "api", m.httpLn.Addr().String(), "data", cfg.Data, "version", cfg.version)
 	service.SetProbe(m.probe)
+	go m.saveBundles()
 	starting, cancel := context.WithCancel(ctx)
 	defer cancel()
 	go func() {
