@@ -66,7 +66,7 @@ func TestNextUseHasTheNewSecretOrTheLastValidOne(t *testing.T) {
 		t.Fatal(err)
 	}
 	mailer, mailErr := cfg.mail()
-	hubs, err := (&duties{cfg: cfg}).hubs(nil)
+	hubs, err := (&duties{cfg: cfg, metrics: newMetrics(&server{cfg: cfg, log: discard()})}).hubs(nil)
 	if err != nil || mailErr != nil {
 		t.Fatal(err, mailErr)
 	}
