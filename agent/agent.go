@@ -42,7 +42,7 @@ type Options struct {
 	Log           *slog.Logger
 	State         string // the state directory; it must exist and belong to this process alone
 	Identity      Identity
-	Key           ed25519.PrivateKey // the agent's own
+	Key           ed25519.PrivateKey // the agent's first; the state directory has its successors
 	Collections   []resource.Collection
 	Version       string        // sent with every heartbeat
 	CheckInterval time.Duration // between checks of a resource without events; 0: DefaultCheckInterval
@@ -163,6 +163,9 @@ func Open(o Options) (*Agent, error) {
 	if err != nil {
 		return nil, err
 	}
+	if a.keys, err = openKeyring(a.log, o.State, o.Identity, o.Key); err != nil {
+		return nil, err
+	}
 	a.risky = &risky.Machine{Log: a.log, State: state, Collections: a.collections, Guard: o.Guard}
 	if a.store, err = openStore(filepath.Join(o.State, expectedFile), a.log); err != nil {
 		return nil, err
@@ -181,7 +184,6 @@ func Open(o Options) (*Agent, error) {
 		o.boot = func() (string, time.Duration) { return boot, sys.SinceBoot() }
 	}
 	a.clock = newClock(a.journal.Seen(), o.boot)
-	a.keys = openKeyring(a.log, o.State, o.Identity, o.Key)
 	a.enforcer = openEnforcer(a)
 	a.outbox, a.queries, a.fixedSensors, a.refused = newOutbox(a), newQueries(a), o.Sensors, o.Refused
 	if o.Inventory != nil {
@@ -307,7 +309,7 @@ func (a *Agent) deliver(envelope []byte) error {
 	case wire.KindGrant:
 		return handle(a, envelope, kind, neverFails(a.executions.Grant))
 	case wire.KindSealingKey:
-		return handle(a, envelope, kind, neverFails(a.keys.confirm))
+		return handle(a, envelope, kind, neverFails(a.keys.follow))
 	default:
 		a.log.Warn("dropped a message of a kind that is not for agents", "kind", kind)
 		return nil

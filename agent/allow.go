@@ -23,7 +23,7 @@ type Access struct {
 // check returns why the machine refuses a message, a step of an order or the question of a query. It refuses what it does not know.
 func (c Access) check(message any) error {
 	switch m := message.(type) {
-	case wire.Receipt, wire.SyncRequest, wire.Contents, wire.Collect, wire.SealingKey:
+	case wire.Receipt, wire.SyncRequest, wire.Contents, wire.Collect, wire.KeyAnswer:
 		return nil
 	case wire.Order, wire.Query: // their steps and questions are checked, so that the server gets the refusal
 		return nil

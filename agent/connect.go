@@ -24,7 +24,7 @@ var errConsumerClosed = errors.New("the bus stopped delivering orders")
 // Connect keeps the agent connected to one of urls until ctx ends, then sends a last heartbeat that it is
 // leaving. dir is the state directory, which holds the CA of the bus.
 func (a *Agent) Connect(ctx context.Context, dir string, urls []string) error {
-	tlsConfig, err := memberTLS(dir, a.identity)
+	tlsConfig, err := memberTLS(dir, a.identity, time.Now)
 	if err != nil {
 		return err
 	}
@@ -37,7 +37,7 @@ func (a *Agent) Connect(ctx context.Context, dir string, urls []string) error {
 			if err != nil {
 				return "", "", err
 			}
-			statement, err := wire.SignLogin(user, n, time.Now(), a.keys.key)
+			statement, err := a.keys.current().SignLogin(user, n, time.Now())
 			return user, statement, err
 		},
 	})

@@ -65,11 +65,8 @@ func Diagnose(ctx context.Context, o DiagnoseOptions) ([]bus.Check, error) {
 			check.Name = "identity"
 			return []bus.Check{check}, nil
 		}
-		if cfg.TLS, err = memberTLS(o.State, *id); err != nil {
+		if cfg.TLS, err = memberTLS(o.State, *id, o.Now); err != nil {
 			return nil, err
-		}
-		if cfg.TLS != nil {
-			cfg.TLS.Time = o.Now
 		}
 		cfg.Login, d.Permission = o.login, o.mayWork
 		d.Unknown = "The host may be deleted, forgotten or enrolled again. Paste the line from muster enrol-token create, " +
@@ -84,8 +81,8 @@ func Diagnose(ctx context.Context, o DiagnoseOptions) ([]bus.Check, error) {
 
 // login signs a login of the enrolled agent.
 func (o DiagnoseOptions) login(context.Context) (user, statement string, err error) {
-	s := State{Dir: o.State}
-	if err := s.readKeys(); err != nil {
+	k, err := readKeys(o.State)
+	if err != nil {
 		return "", "", err
 	}
 	last, err := journal.LastLogin(o.State)
@@ -98,7 +95,7 @@ func (o DiagnoseOptions) login(context.Context) (user, statement string, err err
 		_ = dir.Close()
 	}
 	user = bus.AgentUser(o.Identity.Agent)
-	statement, err = wire.SignLogin(user, n, o.Now(), s.Key)
+	statement, err = wire.Agent{Key: k.signing(), Chain: k.Chain}.SignLogin(user, n, o.Now())
 	return user, statement, err
 }
 

@@ -69,11 +69,11 @@ func (d Discovery) Token(stateDir string) (token wire.EnrolToken, trusted bool, 
 
 // ReadCode returns the code of the keys in a state directory, or "" if it has none.
 func ReadCode(dir string) string {
-	s := State{Dir: dir}
-	if s.readKeys() != nil {
+	k, err := readKeys(dir)
+	if err != nil {
 		return ""
 	}
-	return s.code()
+	return (&State{Key: ed25519.NewKeyFromSeed(k.Ed25519)}).code()
 }
 
 func (s *State) code() string { return wire.Code(s.Key.Public().(ed25519.PublicKey)) }

@@ -3,11 +3,8 @@ package agent
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
-	"encoding/pem"
 	"errors"
-	"os"
+	"fmt"
 	"path/filepath"
 	"time"
 
@@ -23,7 +20,7 @@ var ErrNewCA = errors.New("the agent trusts another CA now")
 // If the token is of the agent's organization, it stores the CA and returns ErrNewCA: close the agent then, and open it again.
 // Otherwise another cluster has replaced the agent's, and it returns ErrDeleted if the machine may enrol there.
 func FollowToken(ctx context.Context, s *State, o EnrolOptions) error {
-	if o.Token.ID == s.Identity.Token || o.Token.CA == s.pinnedDigest() {
+	if o.Token.ID == s.Identity.Token || o.Token.CA == pinnedDigest(s.Dir, *s.Identity) {
 		return nil
 	}
 	err := followToken(ctx, s, o)
@@ -35,6 +32,10 @@ func FollowToken(ctx context.Context, s *State, o EnrolOptions) error {
 }
 
 func followToken(ctx context.Context, s *State, o EnrolOptions) error {
+	if wasReplaced(s.Dir, o.Token.CA) { // a thief of that CA would only have to accept the login
+		return fmt.Errorf("it pins a CA that the cluster has replaced; if the cluster was restored without its newest keys, "+
+			"stop the agent, delete %s, and paste the line from: %s", filepath.Join(s.Dir, identityFile), s.Identity.reenrolCommand())
+	}
 	pinned := &bus.Pin{Digest: o.Token.CA}
 	cfg := bus.Config{URLs: o.URLs, Proxy: o.Proxy, NetDial: o.NetDial, Login: tokenLogin(o.Token, time.Now), Name: "muster-agent " + s.AgentID() + " (new token)"}
 	if o.Token.CA != "" {
@@ -61,15 +62,4 @@ func followToken(ctx context.Context, s *State, o EnrolOptions) error {
 		return err
 	}
 	return ErrNewCA
-}
-
-// pinnedDigest returns the digest of the pinned CA as tokens have it, "" if there is none.
-func (s *State) pinnedDigest() string {
-	text, _ := os.ReadFile(filepath.Join(s.Dir, caFile))
-	block, _ := pem.Decode(text)
-	if !s.Identity.PinnedCA || block == nil {
-		return ""
-	}
-	sum := sha256.Sum256(block.Bytes)
-	return hex.EncodeToString(sum[:])
 }

@@ -6,7 +6,9 @@ import (
 	"crypto/ed25519"
 	"crypto/rand"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -73,29 +75,40 @@ func (k sealingKeys) write(dir string) error {
 
 // keyring seals and opens the messages of an agent, and follows the rotations of both sides. It is safe for concurrent use.
 //
-// Keys that cannot be stored are used anyway, so that an agent with a full disk stays reachable. After a restart its heartbeat shows
+// Sealing keys and those of the organization are used even if they cannot be stored, so that an agent with a full disk stays reachable. After a restart its heartbeat shows
 // the stored keys, and both sides agree again.
 type keyring struct {
 	log     *slog.Logger
 	dir     string
-	key     ed25519.PrivateKey
 	changed chan struct{} // the orchestrator should get a heartbeat
 
 	mu       sync.Mutex
 	identity Identity
+	signing  keys
+	key      ed25519.PrivateKey // of signing
+	ca       string             // digest of the pinned CA
 	sealing  sealingKeys
 	private  []*ecdh.PrivateKey // of sealing
 }
 
-func openKeyring(log *slog.Logger, dir string, id Identity, key ed25519.PrivateKey) *keyring {
+func openKeyring(log *slog.Logger, dir string, id Identity, first ed25519.PrivateKey) (*keyring, error) {
+	signing, err := readKeys(dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		signing = keys{Ed25519: first.Seed()}
+	} else if err != nil {
+		return nil, err
+	}
 	sealing := readSealingKeys(dir)
-	return &keyring{log: log, dir: dir, key: key, changed: make(chan struct{}, 1), identity: id, sealing: sealing, private: sealing.private()}
+	return &keyring{
+		log: log, dir: dir, changed: make(chan struct{}, 1), identity: id,
+		signing: signing, key: signing.signing(), ca: pinnedDigest(dir, id), sealing: sealing, private: sealing.private(),
+	}, nil
 }
 
 func (k *keyring) current() wire.Agent {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return wire.Agent{Key: k.key, SealingKeys: k.private, Organization: k.identity.Keys}
+	return wire.Agent{ID: k.identity.Agent, Key: k.key, Chain: k.signing.Chain, SealingKeys: k.private, Organization: k.identity.Keys}
 }
 
 func (k *keyring) seal(kind wire.Kind, body any) ([]byte, error) { return k.current().Seal(kind, body) }
@@ -128,15 +141,54 @@ func (k *keyring) status() wire.KeyStatus {
 		k.use(k.sealing.next(k.sealing.Serial + 1))
 	}
 	return wire.KeyStatus{
-		Organization: k.identity.Keys, Unconfirmed: k.sealing.Previous != nil,
+		Organization: k.identity.Keys, Unconfirmed: k.sealing.Previous != nil, CA: k.ca,
 		Sealing: wire.SealingKey{Public: k.private[0].PublicKey().Bytes(), Serial: k.sealing.Serial},
 	}
 }
 
-// confirm handles the sealing key that the orchestrator has recorded.
-func (k *keyring) confirm(recorded wire.SealingKey) {
+// follow handles the orchestrator's response to the keys in a heartbeat. A request that fails is repeated after the next one.
+func (k *keyring) follow(answer wire.KeyAnswer) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+	k.confirm(answer.SealingKey)
+	if answer.Replace.Equal(k.key.Public()) {
+		if err := k.replaceKeys(); err != nil {
+			k.log.Warn("the agent keeps its signing key", "error", err)
+		}
+	}
+	if answer.OldCA != "" && answer.OldCA == k.ca {
+		if err := replaceCA(k.dir, answer.NewCA); err != nil {
+			k.log.Warn("the agent keeps the old CA of the bus", "error", err)
+			return
+		}
+		k.ca = pinnedDigest(k.dir, k.identity)
+		k.log.Info("the bus has a new CA", "ca", k.ca)
+		wakeUp(k.changed)
+	}
+}
+
+// replaceKeys creates a signing key and a sealing key. The signing key is used only once it is stored, since the orchestrator refuses
+// its predecessor from then on. The caller holds the lock.
+func (k *keyring) replaceKeys() error {
+	public, key, err := ed25519.GenerateKey(rand.Reader)
+	if err != nil {
+		return fmt.Errorf("generate a signing key: %w", err)
+	}
+	next := keys{Ed25519: k.signing.Ed25519, Current: key.Seed(), Chain: k.signing.Chain.Extend(k.key, public)}
+	if err := next.write(k.dir); err != nil {
+		return err
+	}
+	k.signing, k.key = next, key
+	if k.sealing.Previous == nil { // otherwise the current one is new
+		k.use(k.sealing.next(k.sealing.Serial + 1))
+	}
+	k.log.Info("the agent has new keys")
+	wakeUp(k.changed)
+	return nil
+}
+
+// confirm handles the sealing key that the orchestrator has recorded. The caller holds the lock.
+func (k *keyring) confirm(recorded wire.SealingKey) {
 	switch same := bytes.Equal(recorded.Public, k.sealing.public()); {
 	case same && k.sealing.Previous != nil:
 		confirmed := k.sealing

@@ -16,7 +16,11 @@ import (
 
 // reopenKeyring reads the keys of a test agent from its directory.
 func (s *testAgent) reopenKeyring() *keyring {
-	return openKeyring(slog.New(slog.DiscardHandler), s.dir, s.id, s.key)
+	k, err := openKeyring(slog.New(slog.DiscardHandler), s.dir, s.id, s.key)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	return k
 }
 
 // opens reports whether k opens a message that is encrypted for a key.
@@ -59,5 +63,38 @@ func TestLostSealingKeyIsReplacedAboveTheRecordedSerial(t *testing.T) {
 	s.reopenKeyring().confirm(wire.SealingKey{Public: []byte("lost"), Serial: 7})
 	if now := s.reopenKeyring().status(); now.Sealing.Serial != 8 || !now.Unconfirmed {
 		t.Errorf("%+v", now)
+	}
+}
+
+func TestSigningKeyIsReplacedOnceAndOnlyIfItIsStored(t *testing.T) {
+	t.Parallel()
+	s := newTestAgent(t)
+	k, first := s.reopenKeyring(), s.key.Public().(ed25519.PublicKey)
+	request := wire.KeyAnswer{SealingKey: k.status().Sealing, Replace: first}
+	obstacle := filepath.Join(s.dir, keysFile)
+	if err := os.MkdirAll(filepath.Join(obstacle, "full"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if k.follow(request); !k.current().Key.Equal(s.key) {
+		t.Fatal("the agent uses a key that it would lose in a crash")
+	}
+	if err := os.RemoveAll(obstacle); err != nil {
+		t.Fatal(err)
+	}
+	k.follow(request)
+	second := k.current().Key
+	k = s.reopenKeyring()
+	if k.follow(request); second.Equal(s.key) || !k.current().Key.Equal(second) {
+		t.Error("after a restart and a replayed request, the agent must have the second key")
+	}
+	if now := k.status(); !now.Unconfirmed || now.Sealing.Serial != request.Serial+1 {
+		t.Errorf("the sealing key was not replaced: %+v", now)
+	}
+	reply, err := k.seal(wire.KindResult, wire.Result{})
+	if err == nil {
+		err = agenttest.KeysFor(s.org, first, nil).Open(reply, wire.KindResult, &wire.Result{})
+	}
+	if err != nil {
+		t.Errorf("a reply before the new key is recorded: %v", err)
 	}
 }

@@ -57,7 +57,7 @@ func (s *State) BindToMachine(root string, token wire.EnrolToken) error {
 		if err := clearFormerIdentity(s.Dir); err != nil {
 			return err
 		}
-		if err := s.makeKeys(filepath.Join(s.Dir, keysFile)); err != nil {
+		if err := s.makeKeys(); err != nil {
 			return err
 		}
 	}

@@ -308,7 +308,7 @@ func (a *Agent) sendPresence(ctx context.Context, l publisher, connected time.Ti
 	if a.inventory != nil {
 		p.Inventory = a.inventory.Digests()
 	}
-	envelope, err := wire.Sign(wire.KindPresence, a.keys.key, p)
+	envelope, err := a.keys.current().Sign(wire.KindPresence, p)
 	if err != nil {
 		return fmt.Errorf("sign a heartbeat: %w", err)
 	}

@@ -50,17 +50,50 @@ type Identity struct {
 	Bus          []string              `json:"bus,omitempty"`      // addresses at the enrolment, for a diagnosis without a configuration
 }
 
-// keys has the agent's signing key. It never leaves the machine.
+// keys has the agent's signing keys. They never leave the machine.
 type keys struct {
-	Ed25519 []byte `json:"ed25519"` // seed
+	Ed25519 []byte        `json:"ed25519"`           // seed of the first key, which gives the agent its id
+	Current []byte        `json:"current,omitempty"` // seed of the key that has replaced it
+	Chain   wire.KeyChain `json:"chain,omitempty"`   // leads to Current
+}
+
+// signing returns the key that signs now.
+func (k keys) signing() ed25519.PrivateKey {
+	if k.Current != nil {
+		return ed25519.NewKeyFromSeed(k.Current)
+	}
+	return ed25519.NewKeyFromSeed(k.Ed25519)
+}
+
+func readKeys(dir string) (k keys, err error) {
+	path := filepath.Join(dir, keysFile)
+	data, err := os.ReadFile(path)
+	if err != nil {
+		return k, fmt.Errorf("read the agent's keys: %w", err)
+	}
+	if err := json.Unmarshal(data, &k); err != nil || len(k.Ed25519) != ed25519.SeedSize || k.Current != nil && len(k.Current) != ed25519.SeedSize {
+		return k, fmt.Errorf("%s is damaged: remove the state directory and enrol this machine again", path)
+	}
+	return k, nil
+}
+
+func (k keys) write(dir string) error {
+	data, err := json.Marshal(k)
+	if err == nil {
+		err = atomicfile.Write(filepath.Join(dir, keysFile), data)
+	}
+	if err != nil {
+		return fmt.Errorf("store the agent's keys: %w", err)
+	}
+	return nil
 }
 
 // State is the agent's open and locked state directory.
 type State struct {
 	Dir      string
-	Key      ed25519.PrivateKey
-	Identity *Identity   // nil until the agent is enrolled
-	sealing  sealingKeys // for the enrolment
+	Key      ed25519.PrivateKey // the first one; see SigningKey
+	Identity *Identity          // nil until the agent is enrolled
+	sealing  sealingKeys        // for the enrolment
 	lock     *os.File
 }
 
@@ -137,35 +170,32 @@ func clearFormerIdentity(dir string) error {
 // Close unlocks the directory.
 func (s *State) Close() error { return s.lock.Close() }
 
-// AgentID returns the id that is derived from the agent's key.
+// AgentID returns the id that is derived from the agent's first key.
 func (s *State) AgentID() string {
 	return wire.AgentID(s.Key.Public().(ed25519.PublicKey))
 }
 
-func (s *State) loadKeys() error {
-	err := s.readKeys()
-	if errors.Is(err, fs.ErrNotExist) {
-		return s.makeKeys(filepath.Join(s.Dir, keysFile))
+// SigningKey returns the key with which the agent signs now. The running agent replaces it.
+func (s *State) SigningKey() (ed25519.PrivateKey, error) {
+	k, err := readKeys(s.Dir)
+	if err != nil {
+		return nil, err
 	}
-	s.sealing = readSealingKeys(s.Dir)
+	return k.signing(), nil
+}
+
+func (s *State) loadKeys() error {
+	k, err := readKeys(s.Dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return s.makeKeys()
+	}
+	if err == nil {
+		s.Key, s.sealing = ed25519.NewKeyFromSeed(k.Ed25519), readSealingKeys(s.Dir)
+	}
 	return err
 }
 
-func (s *State) readKeys() error {
-	path := filepath.Join(s.Dir, keysFile)
-	data, err := os.ReadFile(path)
-	if err != nil {
-		return fmt.Errorf("read the agent's keys: %w", err)
-	}
-	var k keys
-	if err := json.Unmarshal(data, &k); err != nil || len(k.Ed25519) != ed25519.SeedSize {
-		return fmt.Errorf("%s is damaged: remove the state directory and enrol this machine again", path)
-	}
-	s.Key = ed25519.NewKeyFromSeed(k.Ed25519)
-	return nil
-}
-
-func (s *State) makeKeys(path string) error {
+func (s *State) makeKeys() error {
 	_, key, err := ed25519.GenerateKey(rand.Reader)
 	if err != nil {
 		return fmt.Errorf("generate the agent's keys: %w", err)
@@ -174,12 +204,8 @@ func (s *State) makeKeys(path string) error {
 	if err := s.sealing.write(s.Dir); err != nil {
 		return err
 	}
-	data, err := json.Marshal(keys{Ed25519: key.Seed()})
-	if err != nil {
-		return fmt.Errorf("encode the agent's keys: %w", err)
-	}
-	if err := atomicfile.Write(path, data); err != nil {
-		return fmt.Errorf("store the agent's keys: %w", err)
+	if err := (keys{Ed25519: key.Seed()}).write(s.Dir); err != nil {
+		return err
 	}
 	s.Key = key
 	return nil

@@ -35,6 +35,9 @@ func clusterEndpoints() map[string]endpoint {
 			return done{true}, cl.RotateGossipKey(c.req.Context())
 		}),
 		"cluster.key.rotate": of(noBody, noSecrets, auditedAfter, func(c *call, _ *state.View, cl Cluster) (any, error) {
+			if c.flag("ca", false) {
+				return done{true}, cl.RotateCA(c.req.Context())
+			}
 			return done{true}, cl.RotateClusterKey(c.req.Context())
 		}),
 		"cluster.time.reset": of(noBody, noSecrets, auditedAfter, func(c *call, _ *state.View, cl Cluster) (any, error) {

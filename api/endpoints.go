@@ -6,6 +6,7 @@ import (
 	"github.com/muster-hq/muster/api/auth"
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/rules/document"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
@@ -108,7 +109,12 @@ func organizationEndpoints() map[string]endpoint {
 		"organizations.sealing-key.show": reading(auth.SeeName, noSecrets, func(_ *call, r state.Reader, at scope) (any, error) {
 			return orchestrate.SealingKeyOf(r, at.org.ID)
 		}),
-		"organizations.key.rotate": acting(auth.Manage, noSecrets, func(_ *call, tx *state.Tx, at scope) (any, error) {
+		"organizations.key.rotate": acting(auth.Manage, noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
+			if c.flag("agents", false) {
+				if err := agents.RotateAgentKeys(tx, at.org.ID); err != nil {
+					return nil, err
+				}
+			}
 			return orchestrate.RotateSealKey(tx, at.org.ID)
 		}),
 	}

@@ -258,6 +258,11 @@ func (c *cluster) RotateClusterKey(context.Context) error {
 	return nil
 }
 
+func (c *cluster) RotateCA(context.Context) error {
+	c.asked = append(c.asked, "rotate CA")
+	return nil
+}
+
 func (c *cluster) RotateGossipKey(context.Context) error {
 	c.asked = append(c.asked, "rotate")
 	return nil
@@ -307,11 +312,12 @@ func TestClusterIsForAdministrators(t *testing.T) {
 	s.call(s.admin, client.Op{Name: "cluster.transfer", Body: map[string]any{"to": "n2"}}, nil)
 	s.call(s.admin, client.Op{Name: "cluster.rotate"}, nil)
 	s.call(s.admin, client.Op{Name: "cluster.key.rotate"}, nil)
+	s.call(s.admin, client.Op{Name: "cluster.key.rotate", Query: url.Values{"ca": {"true"}}}, nil)
 	s.call(s.admin, client.Op{Name: "cluster.time.reset"}, nil)
 	s.call(s.admin, client.Op{Name: "cluster.leave"}, nil)
 	s.call(s.admin, client.Op{Name: "cluster.remove", Params: map[string]string{"name": "n2"}, Query: url.Values{"force": {"true"}}}, nil)
 	err := s.admin.Call(t.Context(), client.Op{Name: "cluster.join", Body: map[string]any{"address": "a:1", "token": "t"}}, nil)
-	if model.CodeOf(err) != model.Conflict || status.Leader != "n1" || strings.Join(c.asked, "; ") != "token 5m0s 1; token 1h0m0s 0; revoke abc; transfer n2; rotate; rotate key; reset time; leave false; remove n2 true; join a:1 t" {
+	if model.CodeOf(err) != model.Conflict || status.Leader != "n1" || strings.Join(c.asked, "; ") != "token 5m0s 1; token 1h0m0s 0; revoke abc; transfer n2; rotate; rotate key; rotate CA; reset time; leave false; remove n2 true; join a:1 t" {
 		t.Errorf("status %+v, asked %q, join: %v", status, c.asked, err)
 	}
 }

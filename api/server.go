@@ -53,6 +53,8 @@ type Cluster interface {
 	Transfer(ctx context.Context, to string) error
 	// RotateClusterKey replaces the cluster key, and waits until all data keys are encrypted with it.
 	RotateClusterKey(ctx context.Context) error
+	// RotateCA replaces both certificate authorities, the cluster key and the gossip key, and waits until all members use them.
+	RotateCA(ctx context.Context) error
 	// RotateGossipKey replaces the gossip key, and waits until all members use it.
 	RotateGossipKey(ctx context.Context) error
 	// ResetTime sets the cluster's time back to the clocks of the nodes. It returns Conflict if it is not ahead, or the clocks disagree.

@@ -54,7 +54,7 @@ func sshEndpoints() map[string]endpoint {
 	}
 }
 
-// hostKey returns the SSH host key of a host's machine, which is the key with which its agent enrolled. Error: Conflict.
+// hostKey returns the SSH host key of a host's machine, which is the signing key of its agent. Error: Conflict.
 func hostKey(r state.Reader, h *model.HostRow) (ssh.PublicKey, error) {
 	agent, ok := state.Find[model.Agent](r, model.AgentOfHost(h.ID))
 	if !ok && orchestrate.IsAgentless(r, h) {

@@ -84,6 +84,8 @@ type record struct {
 	HasLog  bool   `json:"hasLog,omitempty"`
 	Schema  int    `json:"schema,omitempty"`  // the cluster's schema
 	Version string `json:"version,omitempty"` // of the software that raised it
+
+	AuthorityStep int `json:"authorityStep,omitempty"` // see authorityStore
 }
 
 const (
@@ -137,7 +139,7 @@ func (n *Node) updateRecord(change func(r *record)) error {
 type identity struct {
 	record
 	id        *pki.Identity
-	ca        *pki.Authority
+	cas       pki.Authorities // the first issues the certificate of a new node
 	gossipKey []byte
 	keys      *keyStore
 	given     *seal.Keyring // keys that the cluster gave to this joining node, or nil
@@ -176,7 +178,7 @@ func prepare(ctx context.Context, cfg Config, self peerAddr) (*identity, error) 
 		return nil, fmt.Errorf("the data directory %s belongs to the node %q: start it under that name, or give %q a directory of its own", cfg.DataDir, b.Node, cfg.Name)
 	}
 	if b.id, err = pki.Load(pkiDir); err == nil {
-		b.ca, err = pki.LoadAuthority(pkiDir, b.id)
+		b.cas, err = pki.LoadAuthorities(pkiDir, b.id)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("the node's certificates in %s: %w", pkiDir, err)
@@ -209,11 +211,11 @@ func newIdentity(ctx context.Context, cfg Config, self peerAddr, pkiDir string) 
 	if now := cfg.Now(); now.After(b.clock) { // the certificate must be valid by both clocks
 		b.clock = now
 	}
-	if b.id, err = b.ca.Issue(pki.Subject{Name: cfg.Name, Instance: instance}, b.clock.Add(cfg.CertLife)); err != nil {
+	if b.id, err = b.cas[0].Issue(pki.Subject{Name: cfg.Name, Instance: instance}, b.clock.Add(cfg.CertLife)); err != nil {
 		return nil, err
 	}
 	b.ClusterID, b.Instance, b.fresh = b.id.ClusterID, instance, true
-	if err := errors.Join(b.ca.Save(pkiDir), b.id.Save(pkiDir)); err != nil {
+	if err := errors.Join(b.cas.Save(pkiDir), b.id.Save(pkiDir)); err != nil {
 		return nil, err
 	}
 	if b.keys, err = loadKeys(cfg.DataDir); err == nil && b.given != nil {
@@ -230,7 +232,7 @@ func found(name string) (*identity, error) {
 	raw := make([]byte, 16+32)
 	_, _ = rand.Read(raw) // never fails
 	ca, err := pki.NewAuthority(hex.EncodeToString(raw[:16]))
-	return &identity{record: record{Node: name, Mode: modeAlone}, ca: ca, gossipKey: raw[16:]}, err
+	return &identity{record: record{Node: name, Mode: modeAlone}, cas: pki.Authorities{ca}, gossipKey: raw[16:]}, err
 }
 
 // Forget deletes the log, snapshots and certificates of a stopped node, so that it can join a cluster. Other

@@ -41,7 +41,18 @@ func (n *Node) renewCertificate(ctx context.Context) error {
 	if !tooShort(now) && (!majority || !tooLong(now)) {
 		return nil
 	}
-	id, err := n.ca.Issue(pki.Subject{Name: n.cfg.Name, Instance: n.instance}, now.Add(life))
+	n.authorities.mu.Lock()
+	defer n.authorities.mu.Unlock()
+	if err := n.issueCertificate(n.authorities.all.Get(n.Fingerprint()), now.Add(life)); err != nil {
+		return err
+	}
+	n.log.Info("this node's certificate was renewed", "expires", n.id.Identity().Expires(), "was", expires)
+	return nil
+}
+
+// issueCertificate gives this node a new key and certificate. The caller holds the lock of the authorities.
+func (n *Node) issueCertificate(ca *pki.Authority, until time.Time) error {
+	id, err := ca.Issue(pki.Subject{Name: n.cfg.Name, Instance: n.instance}, until)
 	if err != nil {
 		return err
 	}
@@ -49,7 +60,6 @@ func (n *Node) renewCertificate(ctx context.Context) error {
 		return err
 	}
 	n.id.Replace(id)
-	n.log.Info("this node's certificate was renewed", "expires", id.Expires(), "was", expires)
 	return nil
 }
 

@@ -244,15 +244,15 @@ func TestOnlyMembersAreServed(t *testing.T) {
 	if n, err := long.Read(make([]byte, 1)); n > 0 || err == nil || isTimeout(err) {
 		t.Errorf("the old connection is still open: %v", err)
 	}
-	ca, err := pki.LoadAuthority(folder(0), load(0))
+	ca, err := pki.LoadAuthorities(folder(0), load(0))
 	if err != nil {
 		t.Fatal(err)
 	}
-	unknown, err := ca.Issue(pki.Subject{Name: "mallory", Instance: "x"}, pki.Never())
+	unknown, err := ca[0].Issue(pki.Subject{Name: "mallory", Instance: "x"}, pki.Never())
 	if err != nil {
 		t.Fatal(err)
 	}
-	namesake, err := ca.Issue(pki.Subject{Name: leader.Name(), Instance: "x"}, pki.Never())
+	namesake, err := ca[0].Issue(pki.Subject{Name: leader.Name(), Instance: "x"}, pki.Never())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -140,9 +140,8 @@ func (n *Node) RotateGossipKey(ctx context.Context) error {
 		if !ok {
 			return model.Errorf(model.Conflict, "the gossip key cannot be rotated yet: the cluster is still starting")
 		}
-		next := *r
-		round, next.Asked = r.Round, true
-		return state.Put(tx, &next)
+		round = r.Round
+		return askForGossipKey(tx)
 	})
 	if err != nil {
 		return err
@@ -151,6 +150,14 @@ func (n *Node) RotateGossipKey(ctx context.Context) error {
 		r, ok := state.Get[gossipRing](v, gossipRingKey)
 		return ok && r.Round > round && !r.rotating() && !r.Asked
 	})
+}
+
+// askForGossipKey makes the leader begin a rotation, after the one that is in progress. The row must exist.
+func askForGossipKey(tx *state.Tx) error {
+	r, _ := state.Get[gossipRing](tx, gossipRingKey)
+	next := *r
+	next.Asked = true
+	return state.Put(tx, &next)
 }
 
 // AliveNodes returns the names of the nodes that gossip considers alive, including this one. It returns nil if

@@ -81,8 +81,8 @@ type joinAnswer struct {
 	Error     string     `json:"error,omitempty"`
 	Proof     []byte     `json:"proof,omitempty"` // of the join secret, if that of the request was right
 	Waiting   *waiting   `json:"waiting,omitempty"`
-	CA        []byte     `json:"ca,omitempty"`    // PEM
-	CAKey     []byte     `json:"caKey,omitempty"` // PEM
+	CAs       []byte     `json:"cas,omitempty"`    // see pki.Authorities.PEM; the active one first
+	CAStep    int        `json:"caStep,omitempty"` // see authorityStore
 	Clock     time.Time  `json:"clock,omitzero"`
 	GossipKey []byte     `json:"gossipKey,omitempty"`
 	Keys      []byte     `json:"keys,omitempty"` // the cluster's keys, in the format of their file
@@ -226,15 +226,25 @@ func (n *Node) acceptNode(ctx context.Context, req joinRequest) (*joinAnswer, er
 	if err != nil {
 		return nil, err
 	}
-	if ans.CAKey, err = n.ca.KeyPEM(); err != nil {
+	if ans.CAs, ans.CAStep, err = n.authoritiesForJoin(); err != nil {
 		return nil, err
 	}
-	ans.CA, ans.Clock = n.ca.CertPEM(), n.cfg.Now()
+	ans.Clock = n.cfg.Now()
 	if len(n.keys.ring.IDs()) > 0 {
 		ans.Keys = n.keys.ring.Text()
 	}
 	n.wakeReconcile()
 	return ans, nil
+}
+
+// authoritiesForJoin returns what lets a node continue from the same step of a rotation as this one. Call it after the
+// node's row is committed: from then on no phase ends without that node.
+func (n *Node) authoritiesForJoin() (text []byte, step int, err error) {
+	s := &n.authorities
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	text, err = pki.Authorities{s.all.Get(n.Fingerprint())}.With(s.all...).PEM()
+	return text, s.step, err
 }
 
 // currentGossipKey returns the gossip key that encrypts. The error's code is Unavailable while this node lacks the
@@ -316,11 +326,11 @@ func exchangeJoin(ctx context.Context, cfg Config, c net.Conn, req joinRequest) 
 }
 
 func (a *joinAnswer) identity(name string) (*identity, error) {
-	ca, err := pki.ParseAuthority(a.CA, a.CAKey)
-	if err != nil {
-		return nil, fmt.Errorf("the cluster's authority: %w", err)
+	cas, err := pki.ParseAuthorities(a.CAs)
+	if len(cas) == 0 {
+		return nil, fmt.Errorf("the cluster's authority: %w", cmp.Or(err, pki.ErrNotFound))
 	}
-	b := &identity{record: record{Node: name, Mode: modeJoin, Peers: a.Peers}, ca: ca, gossipKey: a.GossipKey, clock: a.Clock}
+	b := &identity{record: record{Node: name, Mode: modeJoin, Peers: a.Peers, AuthorityStep: a.CAStep}, cas: cas, gossipKey: a.GossipKey, clock: a.Clock}
 	if len(a.Keys) > 0 {
 		if b.given, err = seal.ParseKeyring(a.Keys); err != nil {
 			return nil, fmt.Errorf("the cluster's keys: %w", err)

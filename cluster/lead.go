@@ -235,7 +235,7 @@ func (n *Node) runDuties(ctx context.Context, lead *Lead) {
 		NamedDuty{"cluster keys", n.rotateKeys}, NamedDuty{"sealing", n.sealRows})
 	if n.waitForKeys(ctx) {
 		n.runDuty(ctx, lead, NamedDuty{"secrets", n.storeSecrets}) // the other duties need the cluster's identity
-		start(NamedDuty{"gossip keys", n.rotateGossipKeys}, NamedDuty{"contents", n.collectContents})
+		start(NamedDuty{"gossip keys", n.rotateGossipKeys}, NamedDuty{"authorities", n.rotateAuthorities}, NamedDuty{"contents", n.collectContents})
 		if n.waitFormed(ctx) {
 			start(n.cfg.Duties...)
 		}

@@ -126,6 +126,8 @@ func (n *Node) handleRequest(ctx context.Context, peer transport.Peer, op byte, 
 		return n.answerMemberQuery(ctx, name, []byte(query))
 	case opKeys:
 		return n.sendKeys(body)
+	case opAuthority:
+		return n.sendAuthority(string(body))
 	case opPeers:
 		n.addPeers(body, peer.Name)
 		n.wakeReconcile()

@@ -348,6 +348,7 @@ func (e *removedError) Unwrap() error {
 
 // checkRemoved stops this node if err says that it was removed from the cluster.
 func (n *Node) checkRemoved(err error) {
+	n.checkSuperseded(err)
 	var here *removedError // returned by authorizeOutbound: the other node was removed
 	var me *model.Error
 	if errors.As(err, &here) || !errors.As(err, &me) || me.Code != model.Forbidden || len(me.Messages) != 1 {

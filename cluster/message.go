@@ -27,6 +27,7 @@ const (
 	opQuery       = 'a' // a query for Config.HandleQuery -> its response; leader only
 	opMemberQuery = 'n' // the member's name, a space and a query for Config.HandleMemberQuery -> its response
 	opKeys        = 'k' // JSON ids of cluster keys -> those that the node has
+	opAuthority   = 'A' // a fingerprint -> that authority with its key, if the node has it
 	opOK          = '+'
 	opErr         = '-'
 )

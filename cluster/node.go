@@ -34,7 +34,6 @@ type Node struct {
 	cfg      Config
 	log      *slog.Logger
 	id       *pki.Holder
-	ca       *pki.Authority // of the nodes
 	secret   *joinSecret
 	instance string // see Member
 	self     peerAddr
@@ -73,6 +72,7 @@ type Node struct {
 	leaving     atomic.Bool              // set by Leave: the removal of this node is then no error
 	gossipKeys  atomic.Pointer[[]string] // ids of the keys in use
 	keys        *keyStore                // the cluster's keys
+	authorities authorityStore
 
 	done        chan struct{} // closed when the node stops
 	raftStopped chan struct{} // closed when raft has stopped
@@ -125,7 +125,8 @@ func (n *Node) open(ctx context.Context) (err error) {
 		}
 	}()
 	n.record.record, n.id, n.instance, n.keys = boot.record, pki.NewHolder(boot.id, n.cfg.Now), boot.Instance, boot.keys
-	n.ca = boot.ca
+	n.authorities.all, n.authorities.step = boot.cas, boot.AuthorityStep
+	n.id.Trust(boot.cas)
 	n.membership.Store(&membership{})
 	n.forming.Store(boot.Mode == modeAlone && boot.Expect > 1)
 	n.cfg.Transport.AuthorizeInbound, n.cfg.Transport.AuthorizeOutbound = n.authorizeInbound, n.authorizeOutbound
@@ -155,9 +156,9 @@ func (n *Node) open(ctx context.Context) (err error) {
 	for _, follow := range []func(*state.View) (time.Duration, error){n.updateMembership, n.recordSchema, n.applyGossipKeys} {
 		n.spawn(func() { _ = n.watch(bg, follow) })
 	}
-	n.spawn(func() {
-		_ = n.watch(bg, func(v *state.View) (time.Duration, error) { return n.fetchMissingKeys(bg, v) })
-	})
+	for _, fetch := range []func(context.Context, *state.View) (time.Duration, error){n.fetchMissingKeys, n.followAuthorities} {
+		n.spawn(func() { _ = n.watch(bg, func(v *state.View) (time.Duration, error) { return fetch(bg, v) }) })
+	}
 	n.repeat(bg, n.cfg.Timing.DiskCheck, n.diskChecker())
 	n.repeat(bg, n.cfg.Timing.Reconcile, n.certificateRenewer())
 	n.repeat(bg, min(n.cfg.Timing.Attempt, n.cfg.Timing.Reconcile), n.epochChecker())
@@ -431,6 +432,9 @@ func (n *Node) Ready() error {
 		return model.Errorf(model.Unavailable, "%s", t)
 	}
 	if n.leaderLost() {
+		if n.authorities.superseded.Load() {
+			return model.Errorf(model.Unavailable, supersededAdvice)
+		}
 		return model.Errorf(model.Unavailable, "the cluster has no leader that this node knows of")
 	}
 	if err := cmp.Or(n.keys.ready(), n.checkFormed()); err != nil {

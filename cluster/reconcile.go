@@ -158,7 +158,12 @@ func (n *Node) storeSecrets(ctx context.Context, lead *Lead) error {
 				return err
 			}
 		}
-		return createSite(tx, n.ca.ClusterID())
+		if authorityOf(tx).Active == "" {
+			if err := state.Put(tx, &authorityRow{Active: n.Fingerprint(), Since: tx.Now()}); err != nil {
+				return err
+			}
+		}
+		return createSite(tx, n.id.Identity().ClusterID)
 	})
 }
 

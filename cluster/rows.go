@@ -22,6 +22,7 @@ func ownTables() []state.TableDef {
 	return []state.TableDef{
 		state.Define[Member](state.TableOptions[Member]{}),
 		state.Define[formerMember](state.TableOptions[formerMember]{}),
+		state.Define[authorityRow](state.TableOptions[authorityRow]{}),
 		state.Define[gossipRing](state.TableOptions[gossipRing]{Secret: true, Sealed: sealedForCluster[gossipRing]}),
 		state.Define[joinToken](state.TableOptions[joinToken]{Secret: true}),
 	}

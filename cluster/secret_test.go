@@ -165,8 +165,8 @@ func TestAttackerCanNeitherRelayNorObtainProofOfJoinSecret(t *testing.T) {
 	if _, err := io.ReadFull(c, make([]byte, 1)); err != nil || json.NewDecoder(c).Decode(&request) != nil || request["proof"] == nil {
 		t.Fatalf("the request is %v: %v", request, err)
 	}
-	key, _ := ca.KeyPEM()
-	if err := json.NewEncoder(c).Encode(map[string]any{"proof": request["proof"], "ca": ca.CertPEM(), "caKey": key, "gossipKey": make([]byte, 32)}); err != nil {
+	cas, _ := pki.Authorities{ca}.PEM()
+	if err := json.NewEncoder(c).Encode(map[string]any{"proof": request["proof"], "cas": cas, "gossipKey": make([]byte, 32)}); err != nil {
 		t.Fatal(err)
 	}
 	victim.waitsBecause(t, "another join secret")

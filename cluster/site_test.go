@@ -10,6 +10,7 @@ import (
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/cluster/clustertest"
 	"github.com/muster-hq/muster/cluster/pki"
+	"github.com/muster-hq/muster/dispatch/bus"
 	"github.com/muster-hq/muster/fsm/seal"
 	"github.com/muster-hq/muster/internal/poll"
 )
@@ -59,7 +60,7 @@ func shake(server, client *tls.Config) error {
 
 // dialBus verifies a node's bus as an agent does.
 func dialBus(n *cluster.Node, pin string) error {
-	return shake(n.BusTLS(), pki.PinnedTLS(pin, pki.BusName))
+	return shake(n.BusTLS(), (&bus.Pin{Digest: pin}).Config())
 }
 
 func TestRestoreBringsBackIDAndAuthorityOfBus(t *testing.T) {

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"maps"
 	"time"
 
 	"github.com/muster-hq/muster/fsm/state"
@@ -27,13 +28,11 @@ func (n *Node) Stats() Stats {
 	s := Stats{
 		LeaderChanges: n.elections.total.Load(),
 		Certificates:  map[string]time.Time{"node": id.Expires(), "ca": id.CA.NotAfter},
-		Keys:          map[string]time.Time{},
-	}
-	if since := state.ClusterKeysOf(view).Since; !since.IsZero() {
-		s.Keys["cluster"] = since
+		Keys:          map[string]time.Time{"cluster": state.ClusterKeysOf(view).Since, "node_ca": authorityOf(view).Since, "bus_ca": siteOf(view).Since},
 	}
 	if ring, err := getSealed[gossipRing](view, gossipRingKey); err == nil {
 		s.Keys["gossip"] = ring.Since
 	}
+	maps.DeleteFunc(s.Keys, func(_ string, created time.Time) bool { return created.IsZero() })
 	return s
 }

@@ -38,12 +38,19 @@ type info struct {
 	APICertExpires time.Time `json:"apiCertExpires,omitzero"`
 	GossipKeys     []string  `json:"gossipKeys,omitempty"`  // ids, the active one first
 	ClusterKeys    []string  `json:"clusterKeys,omitempty"` // ids
-	Detail         string    `json:"detail,omitempty"`
-	GoneLeader     string    `json:"goneLeader,omitempty"` // see Node
-	Elections      int       `json:"elections,omitempty"`
-	Warnings       []string  `json:"warnings,omitempty"`
-	Fault          string    `json:"fault,omitempty"` // why it is not ready
-	Disk           string    `json:"disk,omitempty"`  // why it should not lead
+	authorityInfo
+	Detail     string   `json:"detail,omitempty"`
+	GoneLeader string   `json:"goneLeader,omitempty"` // see Node
+	Elections  int      `json:"elections,omitempty"`
+	Warnings   []string `json:"warnings,omitempty"`
+	Fault      string   `json:"fault,omitempty"` // why it is not ready
+	Disk       string   `json:"disk,omitempty"`  // why it should not lead
+}
+
+// authorityInfo is the content of a node's authorityStore, without the keys.
+type authorityInfo struct {
+	Authorities   []string `json:"authorities,omitempty"` // fingerprints
+	AuthorityStep int      `json:"authorityStep,omitempty"`
 }
 
 func (n *Node) info() info {
@@ -56,6 +63,8 @@ func (n *Node) info() info {
 		LogStore: n.cfg.RaftStore, CertExpires: n.id.Identity().Expires(), ClusterKeys: n.keys.ring.IDs(), Disk: n.disk.Disk.Problem(),
 		Elections: n.elections.count(time.Now()), Warnings: n.Warnings(), Clock: n.cfg.Now(), Time: n.now(), Expect: n.cfg.Bootstrap.Expect,
 	}
+	cas, step := n.authorities.get()
+	in.authorityInfo = authorityInfo{cas.Fingerprints(), step}
 	in.LastTerm, _ = strconv.ParseUint(n.raft.Stats()["last_log_term"], 10, 64)
 	if n.raft.State() == raft.Leader {
 		in.ContactMs = 0
@@ -91,6 +100,9 @@ func (n *Node) info() info {
 func (n *Node) Warnings() (all []string) {
 	if w := n.certificateWarning(); w != "" {
 		all = append(all, w)
+	}
+	if w := n.authorities.problem.Load(); w != nil {
+		all = append(all, *w)
 	}
 	if n.cfg.Warnings != nil {
 		all = append(all, n.cfg.Warnings()...)
@@ -164,6 +176,7 @@ type Status struct {
 	Epoch            uint64         `json:"epoch"`
 	Schema           int            `json:"schema"` // the cluster's schema
 	Key              KeyStatus      `json:"key"`
+	CA               CAStatus       `json:"ca"`
 	Voters           int            `json:"voters"`
 	Healthy          bool           `json:"healthy"`             // there is a leader, every voter is healthy, and there are no Problems
 	Problems         []string       `json:"problems,omitempty"`  // of the whole cluster, with their remedies
@@ -252,6 +265,7 @@ func (n *Node) Status(ctx context.Context) (*Status, error) {
 		s.Members = append(s.Members, *m)
 	}
 	slices.SortFunc(s.Members, func(a, b MemberStatus) int { return strings.Compare(a.Name, b.Name) })
+	s.CA = caStatusOf(n.Local(), s.Members, infos)
 	s.checkVoters(infos)
 	s.checkClocks(infos)
 	return s, ctx.Err()

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
@@ -53,11 +54,11 @@ func (n *Node) NewJoinToken(ctx context.Context, o TokenOptions) (string, JoinTo
 	if _, err := rand.Read(raw); err != nil {
 		return "", JoinToken{}, fmt.Errorf("creating a join token: %w", err)
 	}
-	t := token{ID: hex.EncodeToString(raw[:8]), Secret: raw[8:], CA: n.Fingerprint()}
+	t := token{ID: hex.EncodeToString(raw[:8]), Secret: raw[8:]}
 	digest := sha256.Sum256(t.Secret)
 	var row joinToken
 	err := n.Update(ctx, func(tx *state.Tx) error {
-		t.Addrs = nil
+		t.Addrs, t.CA = nil, cmp.Or(authorityOf(tx).Active, n.Fingerprint())
 		for _, m := range state.List[Member](tx, allMembers) {
 			t.Addrs = append(t.Addrs, m.ClusterAddr)
 		}
@@ -113,6 +114,19 @@ func (n *Node) RevokeJoinToken(ctx context.Context, id string) error {
 		next.Revoked = tx.Now()
 		return state.Put(tx, &next)
 	})
+}
+
+// revokeJoinTokens revokes all tokens that are still valid.
+func revokeJoinTokens(tx *state.Tx) error {
+	for _, t := range state.List[joinToken](tx, allTokens) {
+		if next := *t; t.Revoked.IsZero() && tx.Now().Before(t.Expires) {
+			next.Revoked = tx.Now()
+			if err := state.Put(tx, &next); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // ends returns when the token was revoked, or when it expires.

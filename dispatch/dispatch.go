@@ -46,6 +46,8 @@ type Config struct {
 	AgentPackages string
 	// Documents says which versions of inventory documents are kept. The zero value means inventory.DefaultRetention.
 	Documents inventory.Retention
+	// BusCA returns the CA that agents pin. It may be nil.
+	BusCA func(state.Reader) model.BusCA
 
 	HubsInterval  time.Duration // default 1 s
 	ProbeInterval time.Duration // between tests whether a broker works, and how long a fault lasts before it is reported; default 5 s

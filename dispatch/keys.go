@@ -3,7 +3,11 @@ package dispatch
 import (
 	"bytes"
 	"context"
+	"crypto/ed25519"
+	"errors"
 	"fmt"
+	"slices"
+	"time"
 
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
@@ -21,7 +25,7 @@ func seal(r state.Reader, a *model.Agent, kind wire.Kind, body any) ([]byte, err
 	if err != nil {
 		return nil, err
 	}
-	o := wire.Orchestrator{Key: k.Signing, AgentKey: a.PublicKey, AgentSealingKey: a.SealingKey}
+	o := wire.Orchestrator{Key: k.Signing, AgentID: a.ID, AgentKey: a.PublicKey, AgentSealingKey: a.SealingKey}
 	if !a.OrgKeys.Equal(k.Public) {
 		if earlier := k.SigningKeyOf(r, a.OrgKeys); earlier != nil {
 			o.Succession, err = wire.SignSuccession(earlier, wire.OrganizationKeys(k.Public))
@@ -65,7 +69,7 @@ func (d *Dispatcher) openAgentMessage(data []byte, kind wire.Kind, into any) (*m
 	}
 	keys, err := agents.SealingKeysOf(view, a.OrgID)
 	if err == nil {
-		err = wire.Orchestrator{SealingKeys: keys, AgentKey: a.PublicKey}.Open(data, kind, into)
+		err = wire.Orchestrator{SealingKeys: keys, AgentID: a.ID, AgentKey: a.PublicKey}.Open(data, kind, into)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%s of agent %s: %w", kind, a.ID, err)
@@ -73,12 +77,42 @@ func (d *Dispatcher) openAgentMessage(data []byte, kind wire.Kind, into any) (*m
 	return a, nil
 }
 
-// exchangeKeys compares the keys in a heartbeat with those in the state. If they differ, it records the agent's keys and sends it
-// those of the organization, in the background. It returns a problem if the agent trusts none of the organization's keys.
-func (d *Dispatcher) exchangeKeys(ctx context.Context, l *link, a *model.Agent, has wire.KeyStatus) (problem string) {
+// reportedKeys are the keys that a heartbeat shows.
+type reportedKeys struct {
+	wire.KeyStatus
+	signing ed25519.PublicKey // has signed it: the recorded key or a successor
+}
+
+// busCA returns the CA of the hubs once it was rotated, and the zero value before that.
+func (d *Dispatcher) busCA(r state.Reader) model.BusCA {
+	if d.cfg.BusCA != nil {
+		if ca := d.cfg.BusCA(r); len(ca.Replaced) > 0 {
+			return ca
+		}
+	}
+	return model.BusCA{}
+}
+
+// knownPin returns the pin that is recorded for an agent: the current one, or "" for any other.
+func knownPin(ca model.BusCA, pin string) string {
+	if pin != ca.Pin {
+		return ""
+	}
+	return pin
+}
+
+// exchangeKeys compares the keys in a heartbeat with those in the state. If they differ or are due, it records the agent's keys and
+// responds, in the background. It returns a problem if the agent trusts none of the organization's keys.
+func (d *Dispatcher) exchangeKeys(ctx context.Context, l *link, a *model.Agent, has reportedKeys) (problem string) {
 	view, trusted := d.cfg.Store.Local(), model.OrgPublicKeys(has.Organization)
 	row, ok := state.Get[model.OrgKey](view, a.OrgID)
-	if !ok || trusted.Equal(row.Public) && trusted.Equal(a.OrgKeys) && bytes.Equal(has.Sealing.Public, a.SealingKey) && !has.Unconfirmed {
+	if !ok {
+		return ""
+	}
+	ca := d.busCA(view)
+	if trusted.Equal(row.Public) && trusted.Equal(a.OrgKeys) && bytes.Equal(has.Sealing.Public, a.SealingKey) && !has.Unconfirmed &&
+		bytes.Equal(has.signing, a.PublicKey) && !agents.KeyIsDue(row, a, time.Now()) &&
+		a.CA == knownPin(ca, has.CA) && !slices.Contains(ca.Replaced, has.CA) {
 		return ""
 	}
 	if wire.CheckSealingKey(has.Sealing.Public) != nil || len(trusted.Sealing) != len(row.Public.Sealing) {
@@ -92,31 +126,45 @@ func (d *Dispatcher) exchangeKeys(ctx context.Context, l *link, a *model.Agent, 
 	}
 	d.work.add(ctx, sender{a.OrgID, a.ID}, a.ID, 0, func(done func()) {
 		defer done()
-		if err := d.confirmKeys(ctx, l, a.ID, has); err != nil {
+		if err := d.confirmKeys(ctx, l, a, has); err != nil {
 			d.log.Debug("keys not exchanged; the next heartbeat has them again", "agent", a.ID, "error", err)
 		}
 	})
 	return ""
 }
 
-func (d *Dispatcher) confirmKeys(ctx context.Context, l *link, agentID string, has wire.KeyStatus) error {
+// confirmKeys records the keys of a heartbeat that was verified with the row from, and responds.
+func (d *Dispatcher) confirmKeys(ctx context.Context, l *link, from *model.Agent, has reportedKeys) error {
 	err := d.cfg.Store.Update(ctx, func(tx *state.Tx) error {
-		return agents.RecordKeys(tx, agentID, model.OrgPublicKeys(has.Organization), has.Sealing.Public, has.Sealing.Serial)
+		if now, ok := state.Get[model.Agent](tx, from.ID); ok && !bytes.Equal(now.PublicKey, from.PublicKey) {
+			return errors.New("the agent's signing key was replaced meanwhile")
+		}
+		return errors.Join(
+			agents.RecordKeys(tx, from.ID, model.OrgPublicKeys(has.Organization), has.Sealing.Public, has.Sealing.Serial),
+			agents.RecordAgentKey(tx, from.ID, from.PublicKey, has.signing),
+			agents.RecordCA(tx, from.ID, knownPin(d.busCA(tx), has.CA)))
 	})
 	if err != nil {
 		return err
 	}
 	view := d.cfg.Store.Local()
-	a, ok := state.Get[model.Agent](view, agentID)
+	a, ok := state.Get[model.Agent](view, from.ID)
 	if !ok {
 		return nil
 	}
+	answer := wire.KeyAnswer{SealingKey: wire.SealingKey{Public: a.SealingKey, Serial: a.SealingSerial}}
+	if org, ok := state.Get[model.OrgKey](view, a.OrgID); ok && agents.KeyIsDue(org, a, time.Now()) {
+		answer.Replace = a.PublicKey
+	}
+	if ca := d.busCA(view); slices.Contains(ca.Replaced, has.CA) {
+		answer.OldCA, answer.NewCA = has.CA, ca.Cert
+	}
 	receiver := *a
 	receiver.SealingKey = has.Sealing.Public // an agent whose disk was rolled back lacks the recorded key
-	body, err := seal(view, &receiver, wire.KindSealingKey, wire.SealingKey{Public: a.SealingKey, Serial: a.SealingSerial})
+	body, err := seal(view, &receiver, wire.KindSealingKey, answer)
 	if err != nil {
 		return err
 	}
-	defer d.wakeOutbox(agentID) // it may have dropped an order
-	return l.publish(ctx, agentID, body)
+	defer d.wakeOutbox(a.ID) // it may have dropped an order
+	return l.publish(ctx, a.ID, body)
 }

@@ -1,6 +1,7 @@
 package dispatch_test
 
 import (
+	"bytes"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -138,4 +139,42 @@ func TestAgentWithForeignKeyShowsAProblemAndRotatesNothing(t *testing.T) {
 	if g := r.orgKeys().Public.Generation; g != 0 {
 		t.Errorf("an agent moved the keys to generation %d", g)
 	}
+}
+
+func (m *machine) recordedKey() []byte {
+	row, _ := state.Get[model.Agent](m.r.db.Local(), m.id)
+	return row.PublicKey
+}
+
+// replacesKeyAfter runs a transaction, and waits until the agent's next signing key is recorded.
+func (m *machine) replacesKeyAfter(cause func(tx *state.Tx) error) {
+	m.r.t.Helper()
+	old := m.recordedKey()
+	m.r.update(cause)
+	poll.Until(m.r.t, "a new signing key", func() bool { return !bytes.Equal(m.recordedKey(), old) })
+}
+
+func TestAgentReplacesItsKeyOnRequestAndByAgeAndReturnsAfterRestore(t *testing.T) {
+	t.Parallel()
+	r, m := newRestoreRig(t)
+	m.stop()
+	m.heartbeat = 500 * time.Millisecond
+	m.start()
+	snapshot := r.db.Save(t)
+	m.replacesKeyAfter(func(tx *state.Tx) error { return agents.RotateAgentKeys(tx, r.org) })
+	if n := agents.AgentsWithOldKeys(r.db.Local(), r.org); n != 0 {
+		t.Errorf("%d agents have old keys", n)
+	}
+	m.replacesKeyAfter(func(tx *state.Tx) error {
+		row, _ := state.Edit[model.Agent](tx, m.id)
+		row.KeyReplaced = tx.Now().Add(-agents.AgentKeyLife)
+		return state.Put(tx, row)
+	})
+	m.waitDone(m.queue("before"))
+	last := m.recordedKey()
+	m.stop()
+	r.restore(snapshot)
+	m.start()
+	m.checkNewChangeRuns()
+	poll.Until(t, "the newest key to be recorded again", func() bool { return bytes.Equal(m.recordedKey(), last) })
 }

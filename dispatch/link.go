@@ -268,8 +268,12 @@ func (d *Dispatcher) onPresence(ctx context.Context, l *link, data []byte, done 
 	if err != nil {
 		return false, err
 	}
-	if err := wire.Open(data, wire.KindPresence, a.PublicKey, &p); err != nil {
+	signing, err := wire.OpenFromAgent(data, wire.KindPresence, a.PublicKey, &p)
+	if err != nil {
 		return false, fmt.Errorf("heartbeat of agent %s: %w", a.ID, err)
+	}
+	if p.Agent != a.ID { // an agent can name any public key as its successor
+		return false, fmt.Errorf("heartbeat of agent %s: it is that of %.40q", a.ID, p.Agent)
 	}
 	for _, text := range []string{p.Version, p.Journal, p.Policy.Digest} {
 		if len(text) > maxPresenceText || strings.ContainsFunc(text, func(c rune) bool { return !unicode.IsPrint(c) }) {
@@ -284,7 +288,7 @@ func (d *Dispatcher) onPresence(ctx context.Context, l *link, data []byte, done 
 	if p.Stopping {
 		return d.presence.markStopped(a.ID, p, done), nil
 	}
-	p.Problem = cmp.Or(d.exchangeKeys(ctx, l, a, p.Keys), p.Problem)
+	p.Problem = cmp.Or(d.exchangeKeys(ctx, l, a, reportedKeys{p.Keys, signing}), p.Problem)
 	if d.presence.markSeen(a.ID, l.name, p, time.Now()) {
 		d.wakeOutbox(a.ID)
 	}

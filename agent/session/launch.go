@@ -38,10 +38,10 @@ const ready = "ready"
 // Launcher starts the processes of sessions. It is safe for concurrent use.
 type Launcher struct {
 	Log      *slog.Logger
-	HostKey  ed25519.PrivateKey
-	KeysFile string         // with the SSH keys of which a client needs one; "": it needs none
-	Forward  []netip.Prefix // the targets of forwarding besides loopback
-	Root     string         // directory of a confined agent; "" for the machine
+	HostKey  func() (ed25519.PrivateKey, error) // returns the current one
+	KeysFile string                             // with the SSH keys of which a client needs one; "": it needs none
+	Forward  []netip.Prefix                     // the targets of forwarding besides loopback
+	Root     string                             // directory of a confined agent; "" for the machine
 
 	running atomic.Int32
 }
@@ -80,6 +80,9 @@ func (l *Launcher) Start(ctx context.Context, call stream.Call) error {
 	if err != nil {
 		return err
 	}
+	if cfg.HostKey, err = l.HostKey(); err != nil {
+		return err
+	}
 	if l.running.Add(1) > maxProcesses {
 		l.running.Add(-1)
 		return &stream.Refusal{Code: wire.RefusedBusy, Text: "the machine has too many sessions"}
@@ -97,7 +100,7 @@ func (l *Launcher) Start(ctx context.Context, call stream.Call) error {
 
 // config checks a request against the machine.
 func (l *Launcher) config(ctx context.Context, p wire.SessionParams) (cfg config, err error) {
-	cfg = config{Account: p.Account, HostKey: l.HostKey, NeedsKey: l.KeysFile != "", Forward: l.Forward, Idle: maxIdle}
+	cfg = config{Account: p.Account, NeedsKey: l.KeysFile != "", Forward: l.Forward, Idle: maxIdle}
 	if cfg.NeedsKey && p.Browser {
 		return cfg, forbidden("the machine needs an SSH key (session-keys), which the browser does not have: use muster ssh")
 	}

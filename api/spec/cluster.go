@@ -18,6 +18,7 @@ type ClusterStatus struct {
 	Unheard   int             `json:"agentsUnheard,omitempty"` // agents that have not reported yet what they did before a restore; their hosts get no changes
 	Backups   []Backup        `json:"backups,omitempty"`       // one for each target that this node is configured with
 	Key       ClusterKey      `json:"key"`
+	CA        ClusterCA       `json:"ca"`
 	Members   []ClusterMember `json:"members"` // all nodes
 }
 
@@ -70,6 +71,16 @@ type ClusterKey struct {
 	Keys      int    `json:"keys"`           // data keys of organizations and of the site
 	Behind    int    `json:"behind"`         // of these, not yet encrypted with the current cluster key
 	Resealing int    `json:"resealing"`      // of these, being rotated
+}
+
+// ClusterCA describes the certificate authorities of a cluster, and the progress of a rotation.
+type ClusterCA struct {
+	Nodes   string   `json:"nodes"`             // SHA-256 of the one that nodes trust
+	Bus     string   `json:"bus,omitempty"`     // SHA-256 of the one that agents pin; absent with an external broker
+	Created string   `json:"created,omitempty"` // when the one of the nodes came into use
+	Phase   string   `json:"phase,omitempty"`   // what a rotation is doing; absent if there is none
+	Waiting []string `json:"waiting,omitempty"` // members that the rotation waits for
+	Agents  int      `json:"agentsWithOldCA"`   // have not confirmed the new one yet, usually because they are offline; they can still connect
 }
 
 // ClusterMember is one node of a cluster. Without a response from the node, some fields are missing.

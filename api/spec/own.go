@@ -168,7 +168,8 @@ func own() []Section {
 			{Name: "organizations.sealing-key.show", Method: GET, Path: "{O}/sealing-key", Status: 200, Response: jsonOf[model.SealingKey](),
 				Func: "GetSealingKey", Doc: "returns the public key to which secret settings are sealed, to all members of an organization."},
 			{Name: "organizations.key.rotate", Method: POST, Path: "{O}/key", Status: 200, Response: jsonOf[model.SealKey](),
-				Func: "RotateSealKey", Doc: "replaces the keys for the secrets and the agents of an organization."},
+				Query: []Param{param[bool]("agents", "Also make each agent replace its own keys.")},
+				Func:  "RotateSealKey", Doc: "replaces the keys for the secrets and the agents of an organization."},
 		}},
 	}
 }
@@ -221,7 +222,8 @@ func ownSiteRoutes() []Section {
 				Response: jsonOf[Done](),
 				Func:     "TransferLeadership", Doc: "hands leadership to another voter."},
 			{Name: "cluster.key.rotate", Method: POST, Path: "/cluster/key", Status: 200, NoTransaction: true, Response: jsonOf[Done](),
-				Func: "RotateClusterKey", Doc: "starts replacing the key that wraps the keys of organizations."},
+				Query: []Param{param[bool]("ca", "Also replace the certificate authorities of the nodes and of the bus, and the gossip key.")},
+				Func:  "RotateClusterKey", Doc: "starts replacing the key that wraps the keys of organizations."},
 			{Name: "cluster.rotate", Method: POST, Path: "/cluster/gossipkey", Status: 200, NoTransaction: true, Response: jsonOf[Done](),
 				Func: "RotateGossipKey", Doc: "replaces the key that encrypts gossip."},
 			{Name: "cluster.time.reset", Method: POST, Path: "/cluster/time", Status: 200, NoTransaction: true, Response: jsonOf[Done](),

@@ -14,6 +14,7 @@ import (
 	"fmt"
 	"math/big"
 	"net"
+	"strconv"
 	"time"
 )
 
@@ -42,14 +43,32 @@ type Authority struct {
 
 // NewAuthority creates an authority with a random key for the cluster with that id. It does not expire.
 func NewAuthority(clusterID string) (*Authority, error) {
-	_, key, err := ed25519.GenerateKey(rand.Reader)
-	if err != nil {
-		return nil, fmt.Errorf("creating the authority's key: %w", err)
-	}
+	return newAuthority(pkix.Name{Organization: []string{clusterID}}, randomSeed())
+}
+
+// NewSuccessor creates an authority with a random key that is to replace ca.
+func NewSuccessor(ca *x509.Certificate) (*Authority, error) {
+	return newAuthority(pkix.Name{Organization: ca.Subject.Organization, SerialNumber: strconv.Itoa(generationOf(ca) + 1)}, randomSeed())
+}
+
+// DeriveAuthority creates the authority whose key is a secret of 32 bytes. The same arguments give the same certificate.
+func DeriveAuthority(clusterID string, secret []byte) (*Authority, error) {
+	return newAuthority(pkix.Name{Organization: []string{clusterID}}, secret)
+}
+
+func randomSeed() []byte {
+	seed := make([]byte, ed25519.SeedSize)
+	_, _ = rand.Read(seed) // never fails
+	return seed
+}
+
+func newAuthority(subject pkix.Name, seed []byte) (*Authority, error) {
+	key := ed25519.NewKeyFromSeed(seed)
+	subject.CommonName = "muster cluster authority"
 	sum := sha256.Sum256(key.Public().(ed25519.PublicKey))
 	tmpl := &x509.Certificate{
 		SerialNumber:          new(big.Int).SetBytes(sum[:15]),
-		Subject:               pkix.Name{CommonName: "muster cluster authority", Organization: []string{clusterID}},
+		Subject:               subject,
 		NotBefore:             notBefore(),
 		NotAfter:              Never(),
 		IsCA:                  true,
@@ -69,24 +88,11 @@ func NewAuthority(clusterID string) (*Authority, error) {
 	return &Authority{cert: cert, key: key}, nil
 }
 
-// ParseAuthority parses the results of CertPEM and KeyPEM.
-func ParseAuthority(certPEM, keyPEM []byte) (*Authority, error) {
-	cert, err := ParseCert(certPEM)
-	if err != nil {
-		return nil, fmt.Errorf("the authority's certificate: %w", err)
-	}
-	key, err := parseKey(keyPEM)
-	if err != nil {
-		return nil, fmt.Errorf("the authority's key: %w", err)
-	}
-	if pub, ok := cert.PublicKey.(ed25519.PublicKey); !ok || !pub.Equal(key.Public()) {
-		return nil, errors.New("the authority's key does not belong to its certificate")
-	}
-	return &Authority{cert: cert, key: key}, nil
-}
-
 // Cert returns the authority's certificate.
 func (a *Authority) Cert() *x509.Certificate { return a.cert }
+
+// Fingerprint returns the fingerprint of the authority's certificate.
+func (a *Authority) Fingerprint() string { return Fingerprint(a.cert.Raw) }
 
 // CertPEM returns the authority's certificate as PEM.
 func (a *Authority) CertPEM() []byte { return certPEM(a.cert.Raw) }
@@ -105,10 +111,10 @@ type Subject struct {
 
 // Issue creates a key and its certificate, which is valid until the given time.
 func (a *Authority) Issue(subject Subject, until time.Time) (*Identity, error) {
-	pub, key, err := ed25519.GenerateKey(rand.Reader)
-	if err != nil {
-		return nil, fmt.Errorf("creating the node's key: %w", err)
-	}
+	return a.certify(ed25519.NewKeyFromSeed(randomSeed()), subject, until)
+}
+
+func (a *Authority) certify(key ed25519.PrivateKey, subject Subject, until time.Time) (*Identity, error) {
 	serial := make([]byte, 15)
 	_, _ = rand.Read(serial) // never fails
 	tmpl := &x509.Certificate{
@@ -121,7 +127,7 @@ func (a *Authority) Issue(subject Subject, until time.Time) (*Identity, error) {
 		DNSNames:     []string{subject.Name, NodeName, BusName, "localhost"},
 		IPAddresses:  []net.IP{net.IPv4(127, 0, 0, 1).To4(), net.IPv6loopback},
 	}
-	der, err := x509.CreateCertificate(nil, tmpl, a.cert, pub, a.key)
+	der, err := x509.CreateCertificate(nil, tmpl, a.cert, key.Public(), a.key)
 	if err != nil {
 		return nil, fmt.Errorf("signing the certificate of %s: %w", subject.Name, err)
 	}

@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -20,7 +21,8 @@ var (
 	// ErrNotFound means that a directory contains no identity or no authority.
 	ErrNotFound = errors.New("no certificate found")
 	// ErrOtherCluster means that a server's authority is not the pinned one.
-	ErrOtherCluster = errors.New("the server belongs to another cluster than the token: its authority is not the pinned one")
+	ErrOtherCluster = errors.New("the server belongs to another cluster than the token: its authority is not the pinned one; " +
+		"after a rotation of the CA, create a new token")
 )
 
 // Identity is a node's key and certificate with the authority that it trusts. It is immutable.
@@ -55,8 +57,8 @@ func newIdentity(key ed25519.PrivateKey, certDER []byte, ca *x509.Certificate) (
 
 // The files below DATA/pki.
 const (
-	nodeFile  = "node.pem" // the node's key, its certificate, and that of the authority
-	caKeyFile = "ca-key.pem"
+	nodeFile  = "node.pem"   // the node's key, its certificate, and that of the authority
+	caKeyFile = "ca-key.pem" // see Authorities.PEM
 )
 
 // Save atomically writes the identity to dir.
@@ -106,27 +108,6 @@ func readFile(dir, name string) ([]byte, error) {
 	return text, nil
 }
 
-// Save writes the authority's key to dir. The identity there contains its certificate.
-func (a *Authority) Save(dir string) error {
-	key, err := a.KeyPEM()
-	if err != nil {
-		return err
-	}
-	if err := storage.MakeDir(dir); err != nil {
-		return err
-	}
-	return storage.WriteFile(filepath.Join(dir, caKeyFile), key)
-}
-
-// LoadAuthority reads the authority of an identity from dir. It returns ErrNotFound if the key is not there.
-func LoadAuthority(dir string, id *Identity) (*Authority, error) {
-	key, err := readFile(dir, caKeyFile)
-	if err != nil {
-		return nil, err
-	}
-	return ParseAuthority(id.CAPEM(), key)
-}
-
 // Fingerprint returns the authority's fingerprint, which join tokens pin.
 func (id *Identity) Fingerprint() string { return Fingerprint(id.CA.Raw) }
 
@@ -142,17 +123,20 @@ func (id *Identity) Certificate() *tls.Certificate {
 	return &tls.Certificate{Certificate: [][]byte{id.cert.Raw, id.CA.Raw}, PrivateKey: id.key, Leaf: id.cert}
 }
 
-func poolOf(ca *x509.Certificate) *x509.CertPool {
+func poolOf(cas ...*x509.Certificate) *x509.CertPool {
 	p := x509.NewCertPool()
-	p.AddCert(ca)
+	for _, ca := range cas {
+		p.AddCert(ca)
+	}
 	return p
 }
 
 // Holder holds a node's current identity. A renewal replaces it for new connections. It is safe for concurrent
 // use.
 type Holder struct {
-	id  atomic.Pointer[Identity]
-	now func() time.Time
+	id      atomic.Pointer[Identity]
+	trusted atomic.Pointer[Authorities]
+	now     func() time.Time
 }
 
 // NewHolder returns a Holder of id. now is the clock for checking certificates; nil is the machine's.
@@ -165,22 +149,44 @@ func NewHolder(id *Identity, now func() time.Time) *Holder {
 // Identity returns the current identity.
 func (h *Holder) Identity() *Identity { return h.id.Load() }
 
-// Replace sets the current identity. It must belong to the same node and authority.
+// Replace sets the current identity. It must belong to the same node, and to a trusted authority.
 func (h *Holder) Replace(id *Identity) { h.id.Store(id) }
 
-// ServerTLS returns the configuration for a listener. It verifies a client certificate only if the client sends
-// one; callers that need one must check the connection's PeerCertificates.
+// Trust replaces the authorities whose certificates are accepted. Until the first call, that is the one of the identity.
+func (h *Holder) Trust(all Authorities) { h.trusted.Store(&all) }
+
+// Trusts reports whether the other end of an established connection has a certificate of an authority that is still
+// trusted.
+func (h *Holder) Trusts(cs tls.ConnectionState) bool {
+	return slices.ContainsFunc(cs.VerifiedChains, func(chain []*x509.Certificate) bool {
+		return slices.ContainsFunc(h.roots(), chain[len(chain)-1].Equal)
+	})
+}
+
+func (h *Holder) roots() (roots []*x509.Certificate) {
+	all := h.trusted.Load()
+	if all == nil {
+		return []*x509.Certificate{h.Identity().CA}
+	}
+	for _, a := range *all {
+		roots = append(roots, a.cert)
+	}
+	return roots
+}
+
+// ServerTLS returns the configuration for accepting a connection now. It verifies a client certificate only if the
+// client sends one; callers that need one must check the connection's PeerCertificates.
 func (h *Holder) ServerTLS() *tls.Config {
 	return &tls.Config{
-		MinVersion: tls.VersionTLS13, Time: h.now, ClientAuth: tls.VerifyClientCertIfGiven, ClientCAs: poolOf(h.Identity().CA),
+		MinVersion: tls.VersionTLS13, Time: h.now, ClientAuth: tls.VerifyClientCertIfGiven, ClientCAs: poolOf(h.roots()...),
 		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return h.Identity().Certificate(), nil },
 	}
 }
 
-// ClientTLS returns the configuration for dialing another node of the cluster.
+// ClientTLS returns the configuration for dialing another node of the cluster now.
 func (h *Holder) ClientTLS() *tls.Config {
 	return &tls.Config{
-		MinVersion: tls.VersionTLS13, Time: h.now, RootCAs: poolOf(h.Identity().CA), ServerName: NodeName,
+		MinVersion: tls.VersionTLS13, Time: h.now, RootCAs: poolOf(h.roots()...), ServerName: NodeName,
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return h.Identity().Certificate(), nil },
 	}
 }

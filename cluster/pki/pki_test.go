@@ -21,7 +21,7 @@ func TestIdentityIsSavedPrivately(t *testing.T) {
 	if err := id.Save(dir); err != nil {
 		t.Fatal(err)
 	}
-	if err := ca.Save(dir); err != nil {
+	if err := (pki.Authorities{ca}).Save(dir); err != nil {
 		t.Fatal(err)
 	}
 	files, err := os.ReadDir(dir)
@@ -43,11 +43,11 @@ func TestIdentityIsSavedPrivately(t *testing.T) {
 	if got.Node != "alfa" || got.ClusterID != "c1" || got.Fingerprint() != pki.Fingerprint(ca.Cert().Raw) {
 		t.Errorf("loaded %+v", got)
 	}
-	ca2, err := pki.LoadAuthority(dir, got)
+	ca2, err := pki.LoadAuthorities(dir, got)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := ca2.Issue(pki.Subject{Name: "bravo"}, pki.Never()); err != nil {
+	if _, err := ca2[0].Issue(pki.Subject{Name: "bravo"}, pki.Never()); err != nil {
 		t.Errorf("the loaded authority cannot sign: %v", err)
 	}
 }
@@ -79,7 +79,7 @@ func FuzzParse(f *testing.F) {
 	f.Add(ca.CertPEM(), key)
 	f.Add([]byte("-----BEGIN CERTIFICATE-----\n-----END CERTIFICATE-----\n"), []byte{})
 	f.Fuzz(func(_ *testing.T, cert, key []byte) {
-		_, _ = pki.ParseAuthority(cert, key)
+		_, _ = pki.ParseAuthorities(append(key, cert...))
 	})
 }
 
@@ -94,4 +94,16 @@ func newCluster(t *testing.T, cluster, node string) (*pki.Authority, *pki.Identi
 		t.Fatal(err)
 	}
 	return ca, id
+}
+
+// Agents pin this fingerprint, and another version must derive it again after a restore.
+func TestDerivedAuthorityNeverChanges(t *testing.T) {
+	t.Parallel()
+	ca, err := pki.DeriveAuthority("c1", make([]byte, 32))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := ca.Fingerprint(); got != "39dff6134295b118823f9c5bffae3e53af3c7c46cd94e07a5072965f69f84ac0" {
+		t.Errorf("the fingerprint is %s", got)
+	}
 }

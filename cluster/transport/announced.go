@@ -32,7 +32,7 @@ func (m *Mux) dialEither(ctx context.Context, addr, node, direct string, k Kind)
 		}
 	}
 	go func() {
-		c, err := dial(ctx, addr, k, m.client, m.opt)
+		c, err := m.dialNode(ctx, addr, k, m.opt)
 		if err != nil {
 			close(nameFailed)
 		}
@@ -45,7 +45,7 @@ func (m *Mux) dialEither(ctx context.Context, addr, node, direct string, k Kind)
 		case <-returned:
 			return
 		}
-		c, _ := dial(ctx, direct, k, m.client, m.opt.only(node))
+		c, _ := m.dialNode(ctx, direct, k, m.opt.only(node))
 		report(result{conn: c})
 	}()
 	var err error

@@ -91,23 +91,23 @@ func (o Options) withDefaults() Options {
 type Mux struct {
 	opt    Options
 	ln     net.Listener
-	server *tls.Config
-	client *tls.Config
+	id     *pki.Holder
 	queues map[Kind]*queue
 	stop   context.CancelFunc
 	ctx    context.Context
 	wg     sync.WaitGroup
 
 	mu      sync.Mutex
-	open    map[*acceptedConn]struct{} // accepted connections, which Close closes
-	pending []net.Conn                 // accepted connections without a kind, the oldest first
+	open    map[*acceptedConn]struct{}          // accepted connections, which Close closes
+	dialed  map[*dialedConn]tls.ConnectionState // connections to other nodes, after their handshake
+	pending []net.Conn                          // accepted connections without a kind, the oldest first
 }
 
 // New starts to accept connections on ln with that identity.
 func New(ln net.Listener, id *pki.Holder, opt Options) *Mux {
 	opt = opt.withDefaults()
 	m := &Mux{
-		opt: opt, ln: ln, server: id.ServerTLS(), client: id.ClientTLS(),
+		opt: opt, ln: ln, id: id, dialed: map[*dialedConn]tls.ConnectionState{},
 		queues: map[Kind]*queue{}, open: map[*acceptedConn]struct{}{},
 	}
 	m.ctx, m.stop = context.WithCancel(context.Background())
@@ -188,7 +188,7 @@ func (m *Mux) removePending(c net.Conn) {
 // serveConn performs the handshake, reads the kind, and passes the connection to its listener.
 func (m *Mux) serveConn(plain net.Conn) {
 	defer m.wg.Done()
-	conn := &acceptedConn{Conn: tls.Server(plain, m.server), mux: m}
+	conn := &acceptedConn{Conn: tls.Server(plain, m.id.ServerTLS()), mux: m}
 	m.mu.Lock()
 	m.open[conn] = struct{}{}
 	m.mu.Unlock()
@@ -230,13 +230,13 @@ func (m *Mux) handshake(conn *acceptedConn) (Kind, error) {
 	if _, ok := m.queues[kind]; !ok {
 		return 0, fmt.Errorf("first byte %#x is not a known kind", first[0])
 	}
-	conn.peer, conn.kind = peerOf(conn.Conn), kind
+	conn.peer, conn.kind, conn.verified = peerOf(conn.Conn), kind, conn.ConnectionState()
 	if conn.peer.Name == "" && kind != Join {
 		return 0, fmt.Errorf("kind %q needs a certificate of the cluster", string(rune(kind)))
 	}
 	conn.identified.Store(kind != Join) // set before the first check, so that Reauthorize repeats it after a change
-	if kind != Join && m.opt.AuthorizeInbound != nil {
-		if err := m.opt.AuthorizeInbound(kind, conn.peer); err != nil {
+	if kind != Join {
+		if err := m.authorize(conn); err != nil {
 			return 0, err
 		}
 	}
@@ -254,7 +254,42 @@ func (m *Mux) Dial(ctx context.Context, addr string, k Kind) (net.Conn, error) {
 			return m.dialEither(ctx, addr, node, direct, k)
 		}
 	}
-	return dial(ctx, addr, k, m.client, m.opt)
+	return m.dialNode(ctx, addr, k, m.opt)
+}
+
+// dialNode dials with this node's certificate, and remembers the connection for Reauthorize.
+func (m *Mux) dialNode(ctx context.Context, addr string, k Kind, opt Options) (net.Conn, error) {
+	plain, connect := &dialedConn{mux: m}, opt.Dial
+	opt.Dial = func(ctx context.Context, addr string) (_ net.Conn, err error) {
+		plain.Conn, err = connect(ctx, addr)
+		return plain, err
+	}
+	c, err := dial(ctx, addr, k, m.id.ClientTLS(), opt)
+	if err != nil {
+		return nil, err
+	}
+	verified := c.(*tls.Conn).ConnectionState()
+	m.mu.Lock()
+	m.dialed[plain] = verified
+	m.mu.Unlock()
+	if !m.id.Trusts(verified) { // Reauthorize has run during the handshake
+		return nil, errors.Join(errRetired, plain.Close())
+	}
+	return c, nil
+}
+
+// dialedConn is the TCP connection below one that Dial has returned.
+type dialedConn struct {
+	net.Conn
+	mux *Mux
+}
+
+// Close closes the connection and removes it from the mux.
+func (c *dialedConn) Close() error {
+	c.mux.mu.Lock()
+	delete(c.mux.dialed, c)
+	c.mux.mu.Unlock()
+	return c.Conn.Close()
 }
 
 // Refused reports whether the machine at addr refuses connections, because no process listens there. One that is only
@@ -322,20 +357,34 @@ func PeerOf(c net.Conn) Peer {
 	return Peer{}
 }
 
-// Reauthorize calls Options.AuthorizeInbound again for every accepted connection, and closes those that are now
-// refused.
-func (m *Mux) Reauthorize() {
-	if m.opt.AuthorizeInbound == nil {
-		return
+var errRetired = errors.New("the authority of the other node's certificate is no longer trusted")
+
+func (m *Mux) authorize(c *acceptedConn) error {
+	if !m.id.Trusts(c.verified) {
+		return errRetired
 	}
+	if m.opt.AuthorizeInbound == nil {
+		return nil
+	}
+	return m.opt.AuthorizeInbound(c.kind, c.peer)
+}
+
+// Reauthorize closes the connections whose other end has a certificate of an authority that is no longer trusted, and
+// the accepted ones that Options.AuthorizeInbound now refuses.
+func (m *Mux) Reauthorize() {
 	m.mu.Lock()
-	open := slices.Collect(maps.Keys(m.open))
+	open, dialed := slices.Collect(maps.Keys(m.open)), maps.Clone(m.dialed)
 	m.mu.Unlock()
+	for c, verified := range dialed {
+		if !m.id.Trusts(verified) {
+			_ = c.Close()
+		}
+	}
 	for _, t := range open {
 		if !t.identified.Load() {
 			continue
 		}
-		if err := m.opt.AuthorizeInbound(t.kind, t.peer); err != nil {
+		if err := m.authorize(t); err != nil {
 			m.opt.Log.Info("cluster port: connection closed", "peer", t.peer.Name, "kind", string(rune(t.kind)), "error", err)
 			_ = t.Close()
 		}
@@ -348,7 +397,8 @@ type acceptedConn struct {
 	mux        *Mux
 	peer       Peer
 	kind       Kind
-	identified atomic.Bool // peer and kind are known
+	verified   tls.ConnectionState
+	identified atomic.Bool // peer, kind and verified are known
 }
 
 // Close closes the connection and removes it from the mux.

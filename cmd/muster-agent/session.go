@@ -55,7 +55,7 @@ func (f *runFlags) sessions(state *agent.State, log *slog.Logger) stream.Handler
 			return &stream.Refusal{Code: wire.RefusedUnsupported, Text: "a simulated machine has no sessions"}
 		}
 	}
-	return (&session.Launcher{Log: log, HostKey: state.Key, KeysFile: f.session.keys, Forward: f.session.forward, Root: f.root}).Start
+	return (&session.Launcher{Log: log, HostKey: state.SigningKey, KeysFile: f.session.keys, Forward: f.session.forward, Root: f.root}).Start
 }
 
 // sessionCommand runs the process of a session, or its SFTP server.

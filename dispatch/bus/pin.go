@@ -1,6 +1,7 @@
 package bus
 
 import (
+	"bytes"
 	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
@@ -8,13 +9,15 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
+	"time"
 )
 
 // Pin verifies a hub of which only the digest of the CA is known, from a token or the request for a stream.
 type Pin struct {
 	Digest string // SHA-256 of the CA's DER, hexadecimal
-	Learn  bool   // accept any CA
+	Learn  bool   // accept any CA; the first that is presented is the current one
 	mu     sync.Mutex
 	ca     *x509.Certificate // the CA that was verified
 }
@@ -31,26 +34,37 @@ func (p *Pin) Config() *tls.Config {
 }
 
 func (p *Pin) verify(cs tls.ConnectionState) error {
-	roots, others := x509.NewCertPool(), x509.NewCertPool()
-	var ca *x509.Certificate
-	for _, c := range cs.PeerCertificates[1:] {
-		if sum := sha256.Sum256(c.Raw); hex.EncodeToString(sum[:]) == p.Digest || p.Learn && c.CheckSignatureFrom(c) == nil {
-			ca = c
-			roots.AddCert(c)
-		} else {
-			others.AddCert(c)
-		}
-	}
-	if ca == nil {
+	i := slices.IndexFunc(cs.PeerCertificates[1:], func(c *x509.Certificate) bool {
+		sum := sha256.Sum256(c.Raw)
+		return hex.EncodeToString(sum[:]) == p.Digest || p.Learn && c.CheckSignatureFrom(c) == nil
+	})
+	if i < 0 {
 		return errors.New("the bus does not present the CA that the token pins: the token (or the setting trust) is for another cluster, or the connection is intercepted")
 	}
-	opts := x509.VerifyOptions{DNSName: ServerName, Roots: roots, Intermediates: others}
-	if _, err := cs.PeerCertificates[0].Verify(opts); err != nil {
+	ca := cs.PeerCertificates[1+i]
+	if err := VerifyHub(cs, ca, time.Now()); err != nil {
 		return fmt.Errorf("verify the bus: %w", err)
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.ca = ca
+	return nil
+}
+
+// VerifyHub checks that ca has certified the key of a hub for the bus's fixed name. A hub has a certificate for its one key from each CA
+// that the cluster has had. The error is a *tls.CertificateVerificationError.
+func VerifyHub(cs tls.ConnectionState, ca *x509.Certificate, now time.Time) error {
+	opts := x509.VerifyOptions{DNSName: ServerName, Roots: x509.NewCertPool(), CurrentTime: now}
+	opts.Roots.AddCert(ca)
+	leaf := cs.PeerCertificates[0] // the handshake proves the possession of this key only
+	for _, c := range cs.PeerCertificates[1:] {
+		if bytes.Equal(c.RawSubjectPublicKeyInfo, leaf.RawSubjectPublicKeyInfo) && bytes.Equal(c.AuthorityKeyId, ca.SubjectKeyId) {
+			leaf = c
+		}
+	}
+	if _, err := leaf.Verify(opts); err != nil {
+		return &tls.CertificateVerificationError{UnverifiedCertificates: cs.PeerCertificates, Err: err}
+	}
 	return nil
 }
 

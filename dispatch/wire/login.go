@@ -15,7 +15,12 @@ const maxLogin = 2048
 // higher than in every earlier login. key is the agent's key, or that of the enrolment token while the agent
 // enrols. It fails if the key has the wrong length or the user name is too long.
 func SignLogin(user string, counter uint64, at time.Time, key ed25519.PrivateKey) (string, error) {
-	data, err := Sign(KindLogin, key, Login{User: user, Counter: counter, At: at.UTC()})
+	return Agent{Key: key}.SignLogin(user, counter, at)
+}
+
+// SignLogin is like the function SignLogin, for an agent that may have replaced its key.
+func (a Agent) SignLogin(user string, counter uint64, at time.Time) (string, error) {
+	data, err := a.Sign(KindLogin, Login{User: user, Counter: counter, At: at.UTC()})
 	if err != nil {
 		return "", err
 	}
@@ -26,7 +31,7 @@ func SignLogin(user string, counter uint64, at time.Time, key ed25519.PrivateKey
 	return text, nil
 }
 
-// VerifyLogin verifies a statement of SignLogin: its signature, its user, and that its time differs from now
+// VerifyLogin verifies a statement of SignLogin: its signature by pub or a successor, its user, and that its time differs from now
 // by at most window. The caller must check that the counter has grown. Errors wrap ErrUser, ErrWindow or an
 // error of Open.
 func VerifyLogin(user, password string, pub ed25519.PublicKey, now time.Time, window time.Duration) (Login, error) {
@@ -38,7 +43,7 @@ func VerifyLogin(user, password string, pub ed25519.PublicKey, now time.Time, wi
 	if err != nil {
 		return login, fmt.Errorf("login: %w: %w", ErrMalformed, err)
 	}
-	if err := Open(data, KindLogin, pub, &login); err != nil {
+	if _, err := OpenFromAgent(data, KindLogin, pub, &login); err != nil {
 		return Login{}, err
 	}
 	if login.User != user {

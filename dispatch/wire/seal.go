@@ -6,6 +6,7 @@ import (
 	"crypto/ed25519"
 	"crypto/hpke"
 	"encoding/json"
+	"errors"
 	"fmt"
 )
 
@@ -21,8 +22,7 @@ func (k OrganizationKeys) Equal(o OrganizationKeys) bool {
 	return k.Generation == o.Generation && bytes.Equal(k.Signing, o.Signing) && bytes.Equal(k.Sealing, o.Sealing)
 }
 
-// SealingKey is a public key that an agent wants its messages encrypted for. As a message of KindSealingKey, it is the key that the
-// orchestrator has recorded.
+// SealingKey is a public key that an agent wants its messages encrypted for.
 type SealingKey struct {
 	Public []byte `json:"public"`           // X25519
 	Serial uint64 `json:"serial,omitempty"` // rises with each key of the agent, so that a replayed heartbeat cannot bring an old key back
@@ -32,7 +32,17 @@ type SealingKey struct {
 type KeyStatus struct {
 	Organization OrganizationKeys `json:"organization"`
 	Sealing      SealingKey       `json:"sealing"`
-	Unconfirmed  bool             `json:"unconfirmed,omitempty"` // the agent keeps its previous key until it gets a KindSealingKey with this one
+	Unconfirmed  bool             `json:"unconfirmed,omitempty"` // the agent keeps its previous key until it gets a KeyAnswer with this one
+	CA           string           `json:"ca,omitempty"`          // SHA-256 of the CA that it pins, hexadecimal
+}
+
+// KeyAnswer is the body of KindSealingKey, the response to a KeyStatus. Each request in it names what it replaces, so a replay has no effect.
+type KeyAnswer struct {
+	SealingKey // that the orchestrator has recorded
+
+	Replace ed25519.PublicKey `json:"replace,omitempty"` // if this is the agent's signing key, it creates new keys
+	OldCA   string            `json:"oldCA,omitempty"`   // if the agent pins this CA, it pins NewCA instead
+	NewCA   []byte            `json:"newCA,omitempty"`   // DER
 }
 
 // Orchestrator seals the messages of an organization for one agent, and opens those of the agent. It is safe for concurrent use.
@@ -42,12 +52,15 @@ type Orchestrator struct {
 	// Succession, from SignSuccession, leads an agent with earlier keys to Key. It is nil if the agent has the current ones.
 	Succession []byte
 
-	AgentKey        ed25519.PublicKey
+	AgentID         string            // "": that of AgentKey
+	AgentKey        ed25519.PublicKey // opens messages that it or a successor has signed
 	AgentSealingKey []byte
 }
 
 // Agent seals the messages of an agent, and opens those of its organization.
 type Agent struct {
+	ID           string   // "": that of Key
+	Chain        KeyChain // leads to Key
 	Key          ed25519.PrivateKey
 	SealingKeys  []*ecdh.PrivateKey // each of them opens
 	Organization OrganizationKeys
@@ -62,7 +75,7 @@ const (
 // sealedHeader is the first line of the plaintext of a sealed envelope. The body follows it.
 type sealedHeader struct {
 	Sig        []byte `json:"sig"`
-	Succession []byte `json:"succession,omitempty"`
+	Succession []byte `json:"succession,omitempty"` // from an agent: its KeyChain
 }
 
 // address is what both the signature and the encryption of a message are bound to. So the receiver of a message cannot pass it on to
@@ -83,23 +96,34 @@ func SignSuccession(earlier ed25519.PrivateKey, keys OrganizationKeys) ([]byte, 
 
 // Seal signs body and encrypts it for the agent. It fails if a key is invalid, or if the envelope exceeds MaxSize.
 func (o Orchestrator) Seal(kind Kind, body any) ([]byte, error) {
-	return seal(address{kind, AgentID(o.AgentKey), toAgent}, o.Key, o.AgentSealingKey, o.Succession, body)
+	return seal(address{kind, o.id(), toAgent}, o.Key, o.AgentSealingKey, o.Succession, body)
 }
 
 // Open decrypts and verifies a message of the agent, and decodes its body. Errors wrap ErrMalformed, ErrVersion, ErrKind, ErrSealed or
 // ErrSignature.
 func (o Orchestrator) Open(data []byte, kind Kind, into any) error {
-	at := address{kind, AgentID(o.AgentKey), fromAgent}
+	at := address{kind, o.id(), fromAgent}
 	header, body, err := decrypt(data, at, o.SealingKeys)
 	if err != nil {
 		return err
 	}
-	return decodeSigned(at, o.AgentKey, header.Sig, body, into)
+	err = decodeSigned(at, o.AgentKey, header.Sig, body, into)
+	if errors.Is(err, ErrSignature) && header.Succession != nil {
+		err = decodeSigned(at, KeyChain(header.Succession).follow(o.AgentKey), header.Sig, body, into)
+	}
+	return err
+}
+
+func (o Orchestrator) id() string {
+	if o.AgentID != "" {
+		return o.AgentID
+	}
+	return AgentID(o.AgentKey)
 }
 
 // Seal signs body and encrypts it for the organization. It fails like Orchestrator.Seal.
 func (a Agent) Seal(kind Kind, body any) ([]byte, error) {
-	return seal(address{kind, a.id(), fromAgent}, a.Key, a.Organization.Sealing, nil, body)
+	return seal(address{kind, a.id(), fromAgent}, a.Key, a.Organization.Sealing, a.Chain, body)
 }
 
 // Open decrypts and verifies a message of the organization, and decodes its body. It returns the keys to use from now on: those of a
@@ -121,7 +145,12 @@ func (a Agent) Open(data []byte, kind Kind, into any) (OrganizationKeys, error) 
 	return keys, nil
 }
 
-func (a Agent) id() string { return AgentID(a.Key.Public().(ed25519.PublicKey)) }
+func (a Agent) id() string {
+	if a.ID != "" {
+		return a.ID
+	}
+	return AgentID(a.Key.Public().(ed25519.PublicKey))
+}
 
 func seal(at address, key ed25519.PrivateKey, receiver, succession []byte, body any) ([]byte, error) {
 	raw, err := json.Marshal(body)

@@ -37,12 +37,13 @@ var (
 // canonical form, so they must not be encoded again on the way. An encrypted message has Sealed in place of Body
 // and Sig, and Key is the id of its agent.
 type envelope struct {
-	Version int    `json:"v"`
-	Kind    Kind   `json:"kind"`
-	Key     string `json:"key"`
-	Body    []byte `json:"body,omitempty"`
-	Sig     []byte `json:"sig,omitempty"`
-	Sealed  []byte `json:"sealed,omitempty"`
+	Version int      `json:"v"`
+	Kind    Kind     `json:"kind"`
+	Key     string   `json:"key"`
+	Body    []byte   `json:"body,omitempty"`
+	Sig     []byte   `json:"sig,omitempty"`
+	Sealed  []byte   `json:"sealed,omitempty"`
+	Chain   KeyChain `json:"chain,omitempty"` // of an agent that has replaced its key; Key is then still its id
 }
 
 func (e envelope) encode() ([]byte, error) {
@@ -62,7 +63,7 @@ func KeyID(pub ed25519.PublicKey) string {
 	return hex.EncodeToString(sum[:16])
 }
 
-// AgentID returns the id of the agent that holds the private key of pub. It is derived from the key, so an
+// AgentID returns the id of the agent that enrols with the private key of pub. It is derived from the key, so an
 // agent cannot claim another agent's id.
 func AgentID(pub ed25519.PublicKey) string { return KeyID(pub) }
 
@@ -79,6 +80,12 @@ func signed(kind Kind, body []byte) []byte {
 // Sign encodes body as JSON into a clear envelope, signed with key. It fails if the kind must be encrypted, the
 // key has the wrong length, the body cannot be encoded, or the envelope exceeds MaxSize.
 func Sign(kind Kind, key ed25519.PrivateKey, body any) ([]byte, error) {
+	return Agent{Key: key}.Sign(kind, body)
+}
+
+// Sign is like the function Sign, for an agent that may have replaced its key. OpenFromAgent opens the envelope.
+func (a Agent) Sign(kind Kind, body any) ([]byte, error) {
+	key := a.Key
 	if !kind.clear() {
 		return nil, fmt.Errorf("sign %s: %w: it must be encrypted", kind, ErrKind)
 	}
@@ -89,8 +96,7 @@ func Sign(kind Kind, key ed25519.PrivateKey, body any) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("sign %s: %w", kind, err)
 	}
-	pub, _ := key.Public().(ed25519.PublicKey)
-	return envelope{Version: Version, Kind: kind, Key: KeyID(pub), Body: raw, Sig: ed25519.Sign(key, signed(kind, raw))}.encode()
+	return envelope{Version: Version, Kind: kind, Key: a.id(), Chain: a.Chain, Body: raw, Sig: ed25519.Sign(key, signed(kind, raw))}.encode()
 }
 
 // Open verifies a clear envelope with pub and decodes its body into the value that into points to. Unknown fields

@@ -7,17 +7,28 @@ import (
 
 // Agent is the row of a machine's agent, with the keys that it generated.
 type Agent struct {
-	ID         string    `json:"id"` // derived from its public key: 32 hexadecimal digits
+	ID         string    `json:"id"` // derived from its first public key: 32 hexadecimal digits
 	OrgID      string    `json:"orgId"`
 	EnvID      string    `json:"envId"`
 	HostID     string    `json:"hostId"`
-	PublicKey  []byte    `json:"publicKey"`  // Ed25519: replies and logins
+	PublicKey  []byte    `json:"publicKey"`  // Ed25519: replies, logins and SSH sessions
 	SealingKey []byte    `json:"sealingKey"` // X25519, to encrypt for the agent
 	TokenID    string    `json:"tokenId"`    // the token with which it enrolled
 	Enrolled   time.Time `json:"enrolled"`
 
 	SealingSerial uint64        `json:"sealingSerial,omitempty"` // rises with each new SealingKey
 	OrgKeys       OrgPublicKeys `json:"orgKeys"`                 // that the agent trusts, as far as it has reported
+
+	KeyReplaced time.Time `json:"keyReplaced,omitzero"` // when PublicKey last changed
+	KeyRound    uint64    `json:"keyRound,omitempty"`   // OrgKey.AgentRound when PublicKey was recorded
+	CA          string    `json:"ca,omitempty"`         // fingerprint of the CA that it pins; recorded only after a rotation of the CA
+}
+
+// BusCA is the public part of the certificate authority that agents pin.
+type BusCA struct {
+	Pin      string   `json:"pin"`                // SHA-256 of Cert in hexadecimal
+	Cert     []byte   `json:"cert,omitempty"`     // DER
+	Replaced []string `json:"replaced,omitempty"` // the pins that agents must give up for this one
 }
 
 // Table names the table of agents.
@@ -158,6 +169,8 @@ type OrgKey struct {
 	Seed        []byte        `json:"seed"`        // never changes; salts, tokens of machines and Secrets are derived from it
 	Secrets     [][]byte      `json:"secrets"`     // of signing keys, one for each cluster key; the first is the current one
 	SealingKeys [][]byte      `json:"sealingKeys"` // X25519, newest first
+
+	AgentRound uint64 `json:"agentRound,omitempty"` // how often all agents were asked to replace their own keys
 }
 
 // OrgPublicKeys are the public keys of one generation.

@@ -8,5 +8,5 @@ type SealKey struct {
 	Rotating   bool   `json:"rotating"`   // rows with the previous key are being sealed again
 
 	Generation        uint64 `json:"generation"`        // how often the keys for the messages to and from agents were replaced
-	AgentsWithOldKeys int    `json:"agentsWithOldKeys"` // have not confirmed the current ones yet, usually because they are offline
+	AgentsWithOldKeys int    `json:"agentsWithOldKeys"` // have not confirmed the current ones or replaced their own yet, usually because they are offline
 }

@@ -2,6 +2,7 @@ package agents
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/ecdh"
 	"crypto/ed25519"
@@ -11,6 +12,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/seal"
@@ -189,14 +191,69 @@ func RecordKeys(tx *state.Tx, agentID string, trusted model.OrgPublicKeys, seali
 	return state.Put(tx, a)
 }
 
-// AgentsWithOldKeys counts the agents of an organization that have not confirmed its current keys.
+// AgentKeyLife is how long an agent uses a signing key.
+const AgentKeyLife = 365 * 24 * time.Hour
+
+// RotateAgentKeys asks each agent of an organization to replace its own keys, at its next heartbeat. Error: NotFound.
+func RotateAgentKeys(tx *state.Tx, orgID string) error {
+	row, ok := state.Edit[model.OrgKey](tx, orgID)
+	if !ok {
+		return model.Errorf(model.NotFound, "the organization has no signing key")
+	}
+	row.AgentRound++
+	return state.Put(tx, row)
+}
+
+// KeyIsDue reports whether an agent must replace its signing key: that was requested, or the key is older than AgentKeyLife.
+func KeyIsDue(org *model.OrgKey, a *model.Agent, now time.Time) bool {
+	return a.KeyRound < org.AgentRound || now.Sub(cmp.Or(a.KeyReplaced, a.Enrolled, now)) >= AgentKeyLife
+}
+
+// RecordAgentKey replaces the signing key of an agent by next, which the caller has verified as a successor of from. It does nothing
+// if the agent was deleted, or no longer has the key from.
+func RecordAgentKey(tx *state.Tx, agentID string, from, next []byte) error {
+	a, ok := state.Edit[model.Agent](tx, agentID)
+	if !ok || !bytes.Equal(a.PublicKey, from) || bytes.Equal(from, next) {
+		return nil
+	}
+	a.PublicKey, a.KeyReplaced = next, tx.Now()
+	if org, ok := state.Get[model.OrgKey](tx, a.OrgID); ok {
+		a.KeyRound = org.AgentRound
+	}
+	return state.Put(tx, a)
+}
+
+// RecordCA records the CA that an agent pins. It does nothing for an agent that was deleted.
+func RecordCA(tx *state.Tx, agentID, pin string) error {
+	a, ok := state.Edit[model.Agent](tx, agentID)
+	if !ok || a.CA == pin {
+		return nil
+	}
+	a.CA = pin
+	return state.Put(tx, a)
+}
+
+// AgentsWithOldCA counts the agents of all organizations that have not confirmed the current CA after its rotation.
+func AgentsWithOldCA(r state.Reader, ca model.BusCA) (n int) {
+	if len(ca.Replaced) == 0 {
+		return 0
+	}
+	for _, a := range state.List[model.Agent](r, model.AllAgents) {
+		if a.CA != ca.Pin {
+			n++
+		}
+	}
+	return n
+}
+
+// AgentsWithOldKeys counts the agents of an organization that have not confirmed its current keys, or not replaced their own on request.
 func AgentsWithOldKeys(r state.Reader, orgID string) (n int) {
 	row, ok := state.Get[model.OrgKey](r, orgID)
-	if !ok || row.Public.Generation == 0 {
+	if !ok || row.Public.Generation == 0 && row.AgentRound == 0 {
 		return 0
 	}
 	for _, a := range state.List[model.Agent](r, model.AgentsOf(orgID)) {
-		if !a.OrgKeys.Equal(row.Public) {
+		if !a.OrgKeys.Equal(row.Public) || a.KeyRound < row.AgentRound {
 			n++
 		}
 	}

@@ -204,7 +204,7 @@ func enrolWith(tx *state.Tx, token *model.EnrolToken, e Enrolment) (*model.Agent
 		return nil, err
 	}
 	if keys, ok := state.Get[model.OrgKey](tx, a.OrgID); ok { // the Welcome brings them
-		a.OrgKeys = keys.Public
+		a.OrgKeys, a.KeyRound = keys.Public, keys.AgentRound
 	}
 	if err := state.Put(tx, a); err != nil {
 		return nil, err

@@ -96,6 +96,16 @@ function rotateKey() {
   });
 }
 
+function rotateCA() {
+  confirmWrite({
+    title: "Rotate the certificate authorities",
+    text: "Nodes and agents get a new CA, and the cluster a new key: export it again. Join tokens are revoked, and open sessions may end.",
+    verb: "Rotate CA",
+    request: { method: "POST", path: "/cluster/key", query: { ca: true } },
+    command: command("cluster", "key", "rotate", { ca: true }),
+  });
+}
+
 function resetTime() {
   confirmWrite({
     title: "Set the cluster's time back",
@@ -114,7 +124,7 @@ function Target({ backup: { location, everySeconds, time, bytes: size = 0, error
   `;
 }
 
-function Backup({ cluster: { backups = [], key, node } }) {
+function Backup({ cluster: { backups = [], key, ca, node } }) {
   const [local, s3] = ["local", "s3"].map((target) => backups.find((backup) => backup.target === target));
   return html`
     <${Card} title="Backup">
@@ -127,6 +137,11 @@ function Backup({ cluster: { backups = [], key, node } }) {
       <${Option} title="Cluster key" action=${!key.rotating && { label: "Rotate key", run: rotateKey }}>
         <code>${key.id}</code> ${key.rotating && html`<span class="tag on">Rotating, ${count(key.behind, "key")} left</span>`}
         <p>To restore on new nodes, you also need the exported cluster keys.</p>
+      <//>
+      <${Option} title="Certificate authority" action=${!ca.phase && { label: "Rotate CA", run: rotateCA }}>
+        <code>${ca.nodes.slice(0, 12)}</code>, created <${Time} value=${ca.created} />
+        ${ca.phase && html` <span class="tag on">${sentence(ca.phase)}</span>`}
+        ${ca.agentsWithOldCA > 0 && html` <span class="tag on">Agents with the old CA: ${ca.agentsWithOldCA}</span>`}
       <//>
     <//>
   `;

@@ -53,11 +53,22 @@ function EncryptionKey({ org }) {
       request: { method: "POST", path },
       command: command("organization", "key", "rotate", org),
     });
+  const runForAgents = () =>
+    confirmWrite({
+      title: "Rotate the keys of all agents",
+      text: "Each agent replaces its own keys when it is connected. The encryption key of the organization is rotated, too.",
+      verb: "Rotate all keys",
+      request: { method: "POST", path, query: { agents: true } },
+      command: command("organization", "key", "rotate", org, { agents: true }),
+    });
   const state = key?.id ? html`<code>${key.id}</code>, created <${Time} value=${key.created} />` : "It is created with the first secret.";
   return html`
     <${Option} title="Encryption key" action=${key?.id && !key.rotating && { label: "Rotate key", run }}>
       <${ErrorMessage} error=${error} />${key && state} ${key?.rotating && html`<span class="tag on">Rotating</span>`}
       ${key?.agentsWithOldKeys > 0 && html`<span class="tag on">Agents with old keys: ${key.agentsWithOldKeys}</span>`}
+    <//>
+    <${Option} title="Keys of agents" action=${key?.id && !key.rotating && { label: "Rotate all keys", run: runForAgents }}>
+      Each agent replaces its signing key once a year, and its key for decryption every 30 days.
     <//>
   `;
 }

@@ -195,6 +195,9 @@ func (s *session) printStatus(doc json.RawMessage, st spec.ClusterStatus) error 
 		for _, w := range st.Warnings {
 			s.note("warning: %s", oneLine(w))
 		}
+		if st.CA.Agents > 0 {
+			s.note("%d agents have not confirmed the new CA yet; they get it when they connect", st.CA.Agents)
+		}
 		if st.Unheard > 0 {
 			s.note("%d agents have not reported yet what they did before the restore; their hosts get no changes until then", st.Unheard)
 		}

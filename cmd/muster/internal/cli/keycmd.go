@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/fsm/seal"
 )
@@ -51,7 +52,22 @@ encrypted file is asked for on a terminal.`,
 					passphraseFlags(f, "of the file, if it is encrypted")
 				}},
 			{use: "rotate", short: "Create a new cluster key, and encrypt the keys of all organizations with it", route: "cluster.key.rotate",
-				send: reports("the cluster has a new key: export it again")},
+				long: `Create a new cluster key, and encrypt the keys of all organizations with it. Export the keys again afterwards.
+
+With --ca, the CA of the nodes, the CA that agents pin, the gossip key and the keys for the site's own secrets are replaced
+too, without a restart. Every member must take part: if one is down, the rotation waits until it returns or is removed, and
+muster cluster status names it. Join tokens are revoked, and sessions and consoles that pass between two nodes end.
+Agents get the new CA when they connect, however late, and enrolment tokens stay valid.`,
+				example: "  muster cluster key rotate\n  muster cluster key rotate --ca",
+				flags: func(f *pflag.FlagSet) {
+					f.Bool("ca", false, "also replace the certificate authorities and the gossip key")
+				},
+				send: func(s *session, op client.Op) error {
+					if s.on("ca") {
+						return reports("the cluster has a new CA and a new key: export the key again")(s, op)
+					}
+					return reports("the cluster has a new key: export it again")(s, op)
+				}},
 		}}
 }
 
@@ -142,13 +158,15 @@ func organizationKey() command {
 		long: `The keys for an organization's stored secrets, and for the messages of its agents.
 
 A rotation replaces them all. Stored data is encrypted again in the background. Connected agents get the new keys within
-seconds, others when they return, and enrolment tokens stay valid.
+seconds, others when they return, and enrolment tokens stay valid. With --agents, each agent also replaces its own keys, which
+it otherwise does once a year. A machine that then returns to an older copy of its disk needs muster machine reenrol.
 
 After a theft, run muster cluster key rotate first: signing keys are derived from the cluster key. A thief of the old
 signing key can still deceive the agents that have old keys: give these new ones with muster machine reenrol.`,
-		example: "  muster organization key show acme\n  muster organization key rotate acme",
+		example: "  muster organization key show acme\n  muster organization key rotate acme\n  muster organization key rotate acme --agents",
 		sub: []command{
 			{use: "show ORGANIZATION", short: "Show the keys, and how far a rotation is", route: "organizations.key.show", columns: cols},
-			{use: "rotate ORGANIZATION", short: "Create new keys; stored data and agents follow in the background", route: "organizations.key.rotate", columns: cols},
+			{use: "rotate ORGANIZATION", short: "Create new keys; stored data and agents follow in the background", route: "organizations.key.rotate", columns: cols,
+				flags: func(f *pflag.FlagSet) { f.Bool("agents", false, "also make each agent replace its own keys") }},
 		}}
 }

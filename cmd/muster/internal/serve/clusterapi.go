@@ -51,6 +51,13 @@ func (c clusterAPI) Status(ctx context.Context) (spec.ClusterStatus, error) {
 		Warnings: st.Problems, TimeAhead: st.TimeAhead.Milliseconds(), Elections: st.Elections, Unheard: len(agents.OutOfSync(c.n.Local())),
 	}
 	out.Key = spec.ClusterKey{ID: st.Key.Active, Next: st.Key.Next, Rotating: st.Key.Rotating, Keys: st.Key.Keys, Behind: st.Key.Behind, Resealing: st.Key.Resealed}
+	out.CA = spec.ClusterCA{Nodes: st.CA.Nodes, Created: timeText(st.CA.Since), Phase: st.CA.Phase, Waiting: st.CA.Waiting}
+	if c.m.cfg.Bus == "" {
+		out.CA.Bus, out.CA.Agents = st.CA.Bus, agents.AgentsWithOldCA(c.n.Local(), cluster.BusCA(c.n.Local()))
+	}
+	if w := st.CA.Warning(); w != "" {
+		out.Warnings = append(out.Warnings, w)
+	}
 	brokers := agents.BrokerProblems(c.n.Local())
 	out.Warnings = append(out.Warnings, brokers...)
 	out.Healthy = out.Healthy && len(brokers) == 0
@@ -137,6 +144,9 @@ func (c clusterAPI) Transfer(ctx context.Context, to string) error {
 
 // RotateClusterKey starts a rotation of the cluster key.
 func (c clusterAPI) RotateClusterKey(ctx context.Context) error { return c.n.RotateClusterKey(ctx) }
+
+// RotateCA replaces the certificate authorities and the keys that depend on them.
+func (c clusterAPI) RotateCA(ctx context.Context) error { return c.n.RotateCA(ctx) }
 
 // RotateGossipKey replaces the gossip key.
 func (c clusterAPI) RotateGossipKey(ctx context.Context) error { return c.n.RotateGossipKey(ctx) }

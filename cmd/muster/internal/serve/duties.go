@@ -250,7 +250,7 @@ func (d *duties) dispatch(ctx context.Context, lead *cluster.Lead, n *cluster.No
 	}
 	work := dispatch.New(dispatch.Config{
 		Term: lead.Term, Store: leaderStore{lead, n}, Hubs: hubs, Log: d.log.With("part", "dispatch", "term", lead.Term),
-		OrderTTL: d.cfg.Changes.Expiry, AgentPackages: d.cfg.AgentPackages, Documents: d.cfg.Documents,
+		OrderTTL: d.cfg.Changes.Expiry, AgentPackages: d.cfg.AgentPackages, Documents: d.cfg.Documents, BusCA: cluster.BusCA,
 	})
 	d.relay.open(work)
 	defer d.relay.close(work)

@@ -2,6 +2,7 @@ package serve
 
 import (
 	"context"
+	"errors"
 	"io"
 
 	"github.com/muster-hq/muster/cluster"
@@ -34,7 +35,7 @@ func (s snapshotAPI) Restore(ctx context.Context, id string, keys []byte, r io.R
 	if err := s.n.RestoreSealed(ctx, r, ring); err != nil {
 		return err
 	}
-	if err := agents.RememberSecrets(ctx, s.n, s.n.Local(), ring); err != nil {
+	if err := errors.Join(agents.RememberSecrets(ctx, s.n, s.n.Local(), ring), s.n.RememberBusAuthorities(ctx, ring)); err != nil {
 		return model.Errorf(model.Unknown, "the snapshot was restored, but agents with newer keys may not return: restore it again: %v", err)
 	}
 	return nil

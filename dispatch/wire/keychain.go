@@ -1,0 +1,67 @@
+package wire
+
+import (
+	"crypto/ed25519"
+	"encoding/json"
+	"fmt"
+	"slices"
+)
+
+// KeyChain leads from the earlier signing keys of an agent to its current one. Each link is a public key with the signature of its
+// predecessor. It is part of all messages of the agent, so a new key works before it is recorded, and after the restore of a snapshot
+// that has an earlier one. It holds no secret.
+type KeyChain []byte
+
+const (
+	linkSize = ed25519.PublicKeySize + ed25519.SignatureSize
+	// maxLinks is what fits into a login. An agent whose recorded key is older must enrol again.
+	maxLinks = 8
+	// linkDomain begins the signed bytes of a link.
+	linkDomain = "muster-agent-key-v1\x00"
+)
+
+// Extend returns the chain with a link from the current key to the next one.
+func (c KeyChain) Extend(current ed25519.PrivateKey, next ed25519.PublicKey) KeyChain {
+	c = slices.Concat(c, KeyChain(next), ed25519.Sign(current, append([]byte(linkDomain), next...)))
+	return c[max(0, len(c)-maxLinks*linkSize):]
+}
+
+// follow returns the last successor of key in the chain, or key itself.
+func (c KeyChain) follow(key ed25519.PublicKey) ed25519.PublicKey {
+	if len(key) != ed25519.PublicKeySize || len(c)%linkSize != 0 || len(c) > maxLinks*linkSize {
+		return key
+	}
+	for link := range slices.Chunk([]byte(c), linkSize) {
+		next, sig := link[:ed25519.PublicKeySize], link[ed25519.PublicKeySize:]
+		if ed25519.Verify(key, append([]byte(linkDomain), next...), sig) {
+			key = next
+		}
+	}
+	return key
+}
+
+// OpenFromAgent is like Open, but also accepts a successor of the recorded key. It returns the key that has signed. The caller must
+// check that the body names the agent.
+func OpenFromAgent(data []byte, kind Kind, recorded ed25519.PublicKey, into any) (ed25519.PublicKey, error) {
+	env, err := parse(data)
+	if err != nil {
+		return nil, fmt.Errorf("open %s: %w", kind, err)
+	}
+	if env.Kind != kind || !kind.clear() {
+		return nil, fmt.Errorf("open %s: %w: %.32q", kind, ErrKind, env.Kind)
+	}
+	text := signed(kind, env.Body)
+	signedBy := func(key ed25519.PublicKey) bool {
+		return len(key) == ed25519.PublicKeySize && ed25519.Verify(key, text, env.Sig)
+	}
+	key := recorded
+	if !signedBy(key) {
+		if key = env.Chain.follow(recorded); key.Equal(recorded) || !signedBy(key) {
+			return nil, fmt.Errorf("open %s: %w", kind, ErrSignature)
+		}
+	}
+	if err := json.Unmarshal(env.Body, into); err != nil {
+		return nil, fmt.Errorf("open %s: %w: %w", kind, ErrMalformed, err)
+	}
+	return key, nil
+}
