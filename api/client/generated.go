@@ -3439,6 +3439,9 @@ func (c *Client) GetSealingKey(ctx context.Context, org string, opts ...Option) 
 // RotateSealKey replaces the keys for the secrets and the agents of an organization.
 //
 //	POST /organizations/{org}/key
+//
+// Options:
+//   - [WithAgents]: Also make each agent replace its own keys.
 func (c *Client) RotateSealKey(ctx context.Context, org string, opts ...Option) (model.SealKey, error) {
 	return result[model.SealKey](ctx, c.request("organizations.key.rotate", "", opts, org))
 }
@@ -4171,6 +4174,9 @@ func (c *Client) TransferLeadership(ctx context.Context, body spec.LeaderRequest
 // RotateClusterKey starts replacing the key that wraps the keys of organizations.
 //
 //	POST /cluster/key
+//
+// Options:
+//   - [WithCa]: Also replace the certificate authorities of the nodes and of the bus, and the gossip key.
 func (c *Client) RotateClusterKey(ctx context.Context, opts ...Option) error {
 	return c.request("cluster.key.rotate", "", opts).run(ctx)
 }
@@ -4427,6 +4433,9 @@ func WithActor(value string) Option { return withQuery("actor", value) }
 // WithAfter sets the query parameter after.
 func WithAfter[T int | string](value T) Option { return withQuery("after", value) }
 
+// WithAgents sets the query parameter agents.
+func WithAgents(value bool) Option { return withQuery("agents", value) }
+
 // WithAll sets the query parameter all.
 func WithAll(value bool) Option { return withQuery("all", value) }
 
@@ -4435,6 +4444,9 @@ func WithAt(value string) Option { return withQuery("at", value) }
 
 // WithBatch sets the query parameter batch.
 func WithBatch(value string) Option { return withQuery("batch", value) }
+
+// WithCa sets the query parameter ca.
+func WithCa(value bool) Option { return withQuery("ca", value) }
 
 // WithCanary sets the query parameter canary.
 func WithCanary(value string) Option { return withQuery("canary", value) }
