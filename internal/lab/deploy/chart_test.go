@@ -117,7 +117,7 @@ func TestChartKeepsMajorityAndPrivatePorts(t *testing.T) {
 		chartPod + "securityContext runAsNonRoot":                   "true",
 		chartPod + "securityContext seccompProfile type":            "RuntimeDefault",
 		chartPod + "topologySpreadConstraints 0 topologyKey":        "topology.kubernetes.io/zone",
-		chartPod + "volumes 1 secret secretName":                    "keys",
+		chartPod + "volumes 0 secret secretName":                    "keys",
 		chartContainer + "args 3":                                   "--advertise=$(POD_NAME).muster-nodes.ops.svc.cluster.local",
 		chartContainer + "readinessProbe httpGet path":              "/readyz?voter",
 		chartContainer + "resources limits memory":                  "2Gi",
@@ -149,8 +149,8 @@ func TestChartRendersOptionalParts(t *testing.T) {
 		"StatefulSet/muster spec volumeClaimTemplates 0 spec storageClassName": "fast",
 		"StatefulSet/muster spec template metadata annotations team":           "ops",
 		chartPod + "nodeSelector disk":                                         "ssd",
-		chartPod + "volumes 3 name":                                            "ca",
-		chartContainer + "volumeMounts 4 mountPath":                            "/ca",
+		chartPod + "volumes 2 name":                                            "ca",
+		chartContainer + "volumeMounts 3 mountPath":                            "/ca",
 		chartContainer + "env 3 name":                                          "TZ",
 		chartContainer + "image":                                               "muster:1.2.0",
 	})
@@ -166,6 +166,7 @@ func TestChartRefusesWrongValues(t *testing.T) {
 		"settings.join=n1:8001":        "remove settings.join",
 		"settings.cors-origins={a,b}":  "cors-origins",
 		"resources.limits.memory=null": "memory",
+		"settings.bus=amqp://u:pw@mq/": "has a password",
 		"replicas=2":                   "replicas",
 		"replicaCount=5":               "replicaCount",
 	} {
@@ -181,7 +182,7 @@ func TestServerAcceptsSettingsOfChart(t *testing.T) {
 	if os.Geteuid() != 0 {
 		guest.Skip(t, "a network namespace needs root")
 	}
-	dir, args := t.TempDir(), []string{"--set", "settings.change-most=2000000"}
+	dir, args := t.TempDir(), []string{"--set", "settings.open-registration=true", "--set-json", "settings.change-most=2000000"}
 	write := func(name, text string) string {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
@@ -198,8 +199,7 @@ func TestServerAcceptsSettingsOfChart(t *testing.T) {
 		write(name, "only-for-this-test-0123456789")
 	}
 	write("s3", "aws_access_key_id = id\naws_secret_access_key = only-for-this-test\n")
-	local := strings.NewReplacer("/etc/muster/secrets", dir, "/etc/muster/config", dir, "/var/lib/muster", dir+"/data", "$(POD_NAME)", "muster-0")
-	write("server.yaml", local.Replace(objects.get("ConfigMap/muster data server.yaml")))
+	local := strings.NewReplacer("/etc/muster/secrets", dir, "/var/lib/muster", dir+"/data", "$(POD_NAME)", "muster-0")
 	argv := []string{"unshare", "-n", filepath.Join(testenv.Programs(t), "muster")}
 	argv = append(argv, strings.Fields(local.Replace(strings.Trim(objects.get(chartContainer+"args"), "[]")))...)
 	node := site.NewProcess("muster-0", filepath.Join(dir, "log"), argv...)

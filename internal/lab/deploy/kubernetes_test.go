@@ -40,6 +40,7 @@ func TestKubernetes(t *testing.T) {
 	}{
 		{"install", s.install},
 		{"upgrade under writes", s.upgrade},
+		{"upgrade with a wrong setting", s.upgradeWrongly},
 		{"evict two pods", s.evict},
 		{"delete all pods", s.deleteAllPods},
 		{"lose a volume", s.loseVolume},
@@ -202,16 +203,24 @@ func (s *kubeSite) replaced(field string, f func()) {
 
 func (s *kubeSite) upgrade() {
 	s.documented("ingress:")
+	s.sh(`printf 'aws_access_key_id = id\naws_secret_access_key = only-for-this-test\n' >s3-credentials`)
 	s.replaced("metadata.uid", func() {
-		s.underWrites(func() {
-			s.sh(`helm -n muster upgrade muster deploy/helm/muster -f values.yaml --set settings.snapshot-keep=12
-				kubectl -n muster rollout status statefulset/muster`)
-		})
+		s.underWrites(func() { s.documented("backups.yaml") })
 	})
 	s.check(3)
 	if modes := s.sh("stat -c %a volumes/*/cluster/pki/cluster-keys | xargs"); modes != "600 600 600" {
 		s.t.Errorf("after a restart the keys have the modes %s", modes)
 	}
+}
+
+func (s *kubeSite) upgradeWrongly() {
+	s.underWrites(func() {
+		s.sh("helm -n muster upgrade muster deploy/helm/muster --reuse-values --set settings.log-level=loud")
+		s.until(`kubectl -n muster logs muster-2 | grep 'log-level "loud"'`)
+		s.sh("helm -n muster rollback muster")
+		s.waitHealthy(3)
+	})
+	s.check(3)
 }
 
 func (s *kubeSite) evict() {
@@ -279,6 +288,7 @@ func (s *kubeSite) loseFounders() {
 	s.check(5)
 	s.sh("kubectl -n muster delete pvc data-muster-{0,1,2} --wait=false; kubectl -n muster delete pod muster-{0,1,2}")
 	s.until(`kubectl -n muster logs muster-0 | grep 'waits to join' | tail -n 1 | grep -v 'does not answer' | grep 'muster-4.* it has no leader'`)
+	s.until(`(kubectl -n muster exec muster-3 -- muster cluster status 2>&1 || true) | grep 'the cluster has no leader'`)
 	s.sh(`for i in 0 1 2; do if kubectl -n muster logs muster-$i | grep 'creating a new cluster'; then exit 1; fi; done`)
 }
 

@@ -14,9 +14,9 @@ spec:
   template:
     metadata:
       labels: {{- include "muster.labels" . | nindent 8 }}
-      annotations:
-        checksum/config: {{ include "muster.config" . | sha256sum | quote }}
-        {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
+      {{- with .Values.podAnnotations }}
+      annotations: {{- toYaml . | nindent 8 }}
+      {{- end }}
     spec:
       automountServiceAccountToken: false
       # The variables of Services would begin with MUSTER_, like those of settings.
@@ -51,9 +51,7 @@ spec:
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           args:
             - server
-            - --config=/etc/muster/config/server.yaml
-            - --name=$(POD_NAME)
-            - --advertise=$(POD_NAME).{{ include "muster.domain" . }}
+            {{- include "muster.flags" . | trim | nindent 12 }}
           env:
             - name: POD_NAME
               valueFrom:
@@ -92,14 +90,10 @@ spec:
               drop: [ALL]
           volumeMounts:
             - {name: data, mountPath: /var/lib/muster}
-            - {name: config, mountPath: /etc/muster/config, readOnly: true}
             - {name: secrets, mountPath: /etc/muster/secrets, readOnly: true}
             - {name: tmp, mountPath: /tmp}
             {{- with .Values.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
       volumes:
-        - name: config
-          configMap:
-            name: {{ include "muster.name" . }}
         - name: secrets
           secret:
             secretName: {{ required "set existingSecret to the name of a Secret with the keys join-secret and admin-password" .Values.existingSecret | quote }}
