@@ -15,7 +15,8 @@ import (
 
 func TestNodeWithoutVoteIsReadyButNoVoter(t *testing.T) {
 	t.Parallel()
-	c := clustertest.New(t, 1, clustertest.WithConfig(func(_ int, cfg *cluster.Config) { cfg.Autopilot.Stabilisation = time.Hour }))
+	// No contact is recent enough, so the autopilot gives no vote.
+	c := clustertest.New(t, 1, clustertest.WithConfig(func(_ int, cfg *cluster.Config) { cfg.Autopilot.LastContact = -1 }))
 	i := c.Start()
 	poll.Until(t, "the new node to serve", func() bool { return c.Node(i).Ready() == nil })
 	if err := c.Node(i).CheckVoter(t.Context()); err == nil || !strings.Contains(err.Error(), "no vote") {
