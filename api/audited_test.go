@@ -53,7 +53,7 @@ func writes(r spec.Route) bool {
 	switch r.Name {
 	case "host.preview", "account.identities.link": // these write nothing
 		return false
-	case "host.applications.files.link.show", "host.platform.files.link.show", "host.distribution.files.link.show", "links.show":
+	case "host.applications.files.link.show", "host.platform.files.link.show", "host.distribution.files.link.show", "links.show", "cluster.debug.bundle":
 		return true
 	}
 	return r.Method != spec.GET
