@@ -304,8 +304,9 @@ func (s *kubeSite) installWithRabbitMQ() {
 		openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=ca -keyout ca.key -out ca.crt
 		openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=rabbit -CA ca.crt -CAkey ca.key -addext subjectAltName=IP:$NODE_IP -keyout rabbit.key -out rabbit.crt`)
 	s.start("rabbitmq", "LANG=C.UTF-8 RABBITMQ_MNESIA_BASE=$PWD/rabbitmq RABBITMQ_LOGS=- exec /usr/lib/rabbitmq/bin/rabbitmq-server")
+	s.until(": </dev/tcp/$NODE_IP/5672")
+	s.sh("export PATH=/usr/lib/rabbitmq/bin:$PATH LANG=C.UTF-8; rabbitmqctl await_startup; sh -e deploy/rabbitmq/policies.sh")
 	s.signIn()
-	s.sh("PATH=/usr/lib/rabbitmq/bin:$PATH LANG=C.UTF-8 sh deploy/rabbitmq/policies.sh")
 	s.enrol("rabbit", "amqps://"+kubeNodeIP+":5671")
 	s.check(3)
 }
