@@ -34,8 +34,9 @@ func TestReleaseIsReproducibleAndSigned(t *testing.T) {
 		return string(out)
 	}
 	sh(`ssh-keygen -q -t ed25519 -N '' -f key; git clone -q "$ROOT" first; umask 077; git clone -q first second`)
-	sh("make -C first release VERSION=v1.2.0-rc.1")
-	sh("find second -exec touch {} +; umask 077; TZ=Asia/Tokyo make -C second release VERSION=v1.2.0-rc.1")
+	sh(`make -C first release VERSION=v1.2.0-rc.1 &
+find second -name .git -prune -o -exec touch -d yesterday {} +
+umask 077; TZ=Asia/Tokyo make -C second release VERSION=v1.2.0-rc.1; wait $!`)
 	sh("diff first/dist/SHA256SUMS second/dist/SHA256SUMS")
 	t.Logf("both runs give\n%s", sh("cat first/dist/SHA256SUMS"))
 	sh(`cd first/dist; diff <(find . -maxdepth 1 -type f ! -name 'SHA256SUMS*' -printf '%f\n' | sort) <(cut -c67- SHA256SUMS | sort)`)

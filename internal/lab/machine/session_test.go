@@ -176,7 +176,7 @@ ssh -F ssh_config deploy@HOST 'cat tree/a/big; cmp - moved' < big | cmp - big`, 
 	r.client(`export LC_ALL=C.UTF-8 ANSIBLE_PIPELINING=1 ANSIBLE_SSH_COMMON_ARGS="-F $PWD/ssh_config" ANSIBLE_SSH_ARGS="-o ControlMaster=auto -o ControlPersist=2s"
 export ANSIBLE_SSH_CONTROL_PATH_DIR=$(mktemp -d) ANSIBLE_PYTHON_INTERPRETER=/usr/bin/python3; trap 'rm -r $ANSIBLE_SSH_CONTROL_PATH_DIR' EXIT
 printf '#!/bin/sh\nexec muster host list -o ansible\n' > inventory; chmod +x inventory
-ansible agent_online -i ./inventory -u root -m copy -a 'content=hello dest=/etc/by-ansible' | cat`, 0, "CHANGED")
+ansible all -i ./inventory -u root -m copy -a 'content=hello dest=/etc/by-ansible' | cat`, 0, "CHANGED")
 	r.expect("cat /etc/by-ansible", "hello")
 	r.client(`ssh-keygen -qt ed25519 -N '' -f false; echo "* $(cat false.pub)" > wrong
 ssh -F ssh_config -o KnownHostsCommand=none -o UserKnownHostsFile=wrong root@HOST touch /reached`, 255, "Host key verification failed")

@@ -238,7 +238,7 @@ func TestVersionsOfOneSchemaReplaceEachOther(t *testing.T) {
 
 func (u *upgrade) refuseUnknownFormat(n *site.Node) {
 	dir := filepath.Join(n.Dir, "data")
-	u.must(n.Stop(), os.WriteFile(filepath.Join(dir, "node.json"), []byte(`{"schema": 99, "version": "7.1.0", "node": {"name": "n3"}}`), 0o600))
+	u.must(n.Stop(), os.WriteFile(filepath.Join(dir, "cluster", "node.json"), []byte(`{"schema": 99, "version": "7.1.0", "node": {"name": "n3"}}`), 0o600))
 	before := u.digests(dir)
 	u.must(n.Start())
 	u.waitFor("the node to end", func(context.Context) (bool, error) { return !n.Running(), nil })
