@@ -250,11 +250,11 @@ func (u *upgrade) refuseUnknownFormat(n *site.Node) {
 	}
 }
 
-// digests returns the SHA-256 of each file below dir.
+// digests returns the SHA-256 of each file below dir, except the lock, which names the last process that held it.
 func (u *upgrade) digests(dir string) map[string]string {
 	all := map[string]string{}
 	u.must(fs.WalkDir(os.DirFS(dir), ".", func(path string, d fs.DirEntry, err error) error {
-		if err != nil || d.IsDir() {
+		if err != nil || d.IsDir() || path == "cluster/lock" {
 			return err
 		}
 		data, err := os.ReadFile(filepath.Join(dir, path))
