@@ -21,7 +21,7 @@ func TestCommandsRunAsAccountsAndAreKilledAsGroups(t *testing.T) {
 	r.expect(sleeping, "sleep 1003")
 
 	r.waitMuster([]string{"host", "list", "agent:online", "-o", "name"}, host) // its result may be recorded before its return
-	r.sh("systemctl kill -s STOP muster-agent") // it seems to be online, so the broker holds the offer
+	r.sh("systemctl kill -s STOP muster-agent")                                // it seems to be online, so the broker holds the offer
 	r.contains(r.musterFails("run", host, "--wait", "--expires", "2s", "--", "touch", "/root/late"), "not run")
 	r.sh("mkdir /run/systemd/system/muster-agent.service.d; printf '[Service]\\nRestart=no\\n' >/run/systemd/system/muster-agent.service.d/no.conf\n" +
 		"systemctl daemon-reload; systemctl kill -s KILL muster-agent")
