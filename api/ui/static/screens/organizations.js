@@ -83,7 +83,7 @@ export default function Organizations() {
       ${button({ label: "Import", run: importOrganization })}${button({ label: "Add organization", run: addOrganization }, "primary")}
     <//>
     <${SiteTabs} current="organizations" />
-    <div class="stack"><div><${List} source=${useData("/quotas/", { on: [] })} noun="organization" columns=${columns} rowKey=${(use) => use.organization}
+    <div class="stack"><div><${List} source=${useData("/quotas/", { on: ["organization"] })} noun="organization" columns=${columns} rowKey=${(use) => use.organization}
       empty=${html`<${EmptyState} text="An organization has its own hosts, applications and people." />`} /></div>
       <${UsageCard} />
     </div>
