@@ -60,8 +60,8 @@ func rowsAbout(t *testing.T, v *state.View, text string) (rows map[string]int, h
 		if r.Table == "host" {
 			hosts++
 		}
-		// The record of a request contains the organization's ID, and is kept for a day.
-		if !strings.HasPrefix(r.Table, "_") && r.Table != "request" && strings.Contains(fmt.Sprint(r.Key, r.Ranges, string(r.Value)), text) {
+		// The record of a request contains the organization's ID, and is kept for a day. Its usage is kept, too.
+		if !strings.HasPrefix(r.Table, "_") && r.Table != "request" && r.Table != "usage" && strings.Contains(fmt.Sprint(r.Key, r.Ranges, string(r.Value)), text) {
 			rows[r.Table]++
 		}
 		return nil

@@ -117,7 +117,7 @@ func TestLargeDeletionsFitTheirCommits(t *testing.T) {
 		t.Errorf("all went in %d commits", commits)
 	}
 	if err := state.Rows(w.DB.Local(), func(r state.RawRow) error {
-		if !strings.HasPrefix(r.Table, "_") {
+		if !strings.HasPrefix(r.Table, "_") && r.Table != "usage" {
 			t.Errorf("left is %s %s", r.Table, r.Key)
 		}
 		return nil
