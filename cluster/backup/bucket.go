@@ -223,12 +223,19 @@ func (b *Bucket) DeleteOld(ctx context.Context, newest Object, keep int, own *se
 	return nil
 }
 
-// expired returns what DeleteOld deletes. Backups that are later than newest stay: the next leader may have written them.
+// expired returns what DeleteOld deletes. Backups that are later than newest stay: the next leader may have written them. So does the
+// last one of each earlier key: if the keys were not exported after their rotation, no later backup can be restored.
 func expired(all []Object, newest Object, keep int, own *seal.Keyring) []Object {
 	older := slices.DeleteFunc(slices.Clone(all), func(o Object) bool {
 		return !own.Has(o.Key) || o.Cluster != newest.Cluster || !o.Time.Before(newest.Time)
 	})
-	return older[:max(len(older)-max(keep-1, 0), 0)]
+	last := map[string]string{} // name by key
+	for _, o := range older {
+		last[o.Key] = o.Name
+	}
+	return slices.DeleteFunc(older[:max(len(older)-max(keep-1, 0), 0)], func(o Object) bool {
+		return o.Key != newest.Key && last[o.Key] == o.Name
+	})
 }
 
 // explain adds the remedy to an error of the server.

@@ -15,9 +15,13 @@ func TestOnlyOwnOlderBackupsExpire(t *testing.T) {
 	at := func(hour int, cluster string, k *seal.Key) Object {
 		return newObject(cluster, time.Date(2026, 1, 1, hour, 0, 0, 0, time.UTC), k.ID())
 	}
-	all := []Object{at(0, "aa", seal.NewKey()), at(1, "bb", active), at(2, "aa", rotated), at(3, "aa", active), at(4, "aa", active), at(5, "aa", active)}
-	for keep, want := range map[int][]Object{1: all[2:4], 2: all[2:3], 3: nil, 100: nil} {
-		if got := expired(all, all[4], keep, own); !slices.Equal(got, want) {
+	all := []Object{
+		at(0, "aa", seal.NewKey()), at(1, "bb", active), at(2, "aa", rotated),
+		at(3, "aa", rotated), // the last that an export from before the rotation opens
+		at(4, "aa", active), at(5, "aa", active), at(6, "aa", active),
+	}
+	for keep, want := range map[int][]Object{1: {all[2], all[4]}, 2: {all[2]}, 3: {all[2]}, 4: nil, 100: nil} {
+		if got := expired(all, all[5], keep, own); !slices.Equal(got, want) {
 			t.Errorf("to keep %d, these expire: %v", keep, got)
 		}
 	}

@@ -204,14 +204,15 @@ func (s s3Server) loseAllDisks() {
 	d.run(first, "muster cluster key export stale.keys --clear --data /var/lib/muster")
 
 	_, export, _ := strings.Cut(d.backUp, "\n")
+	staleKey := first.status(pw).Key.ID
 	d.run(first, asFormerAdministrator+"muster cluster key rotate; muster setting set round rotated")
 	d.have("s3cret rotated", "web")
 	d.moveLeadership(pw)
 	waitForBackup(first, pw)
 	d.run(first, export)
 	key := first.status(pw).Key.ID
-	poll.Until(t, "only the newest three backups", func() bool {
-		return len(s.names("muster/", oldest.File)) == 0 && len(s.names("muster/", key)) == 3
+	poll.Until(t, "only the newest three backups, and one that the stale export opens", func() bool {
+		return len(s.names("muster/", staleKey)) == 1 && len(s.names("muster/", key)) == 3
 	})
 
 	lose()
@@ -262,6 +263,8 @@ func (s s3Server) refusals(d *disaster, n *node, oldest, key string) {
 	s.put("muster/"+oldest, []byte("a snapshot that anybody can write"))
 	fails("fetch refused --key-file stale.keys", "give a newer export")
 	fails("fetch refused "+oldest+" --key-file stale.keys", "it is not encrypted")
+	s.put("muster/muster-2996"+name[len("muster-YYYY"):], content)
+	fails("fetch refused --key-file /media/keys/muster.keys --passphrase-file passphrase", "is dated in the future")
 	s.put("muster/"+name, content[:len(content)-1])
 	fails(fmt.Sprintf("fetch refused %s --key-file /media/keys/muster.keys --passphrase-file passphrase", name), "cannot be restored")
 }

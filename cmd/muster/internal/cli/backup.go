@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"slices"
+	"time"
 
 	"github.com/spf13/pflag"
 
@@ -158,6 +159,8 @@ func chooseBackup(all []backup.Object, name []string, keys *seal.Keyring) (backu
 		return chosen, fmt.Errorf("the key file opens none of the %d backups: give the newest export of the cluster that wrote them", len(all))
 	case !keys.Has(chosen.Key):
 		return chosen, fmt.Errorf("%s needs the cluster key %s, which the key file lacks: give a newer export, or name the newest backup that this one opens, %s", chosen.Name, chosen.Key, opens)
+	case len(name) == 0 && time.Until(chosen.Time) > time.Minute: // it would hide all that were written after the clock was corrected
+		return chosen, fmt.Errorf("%s is dated in the future, so it may not be the newest: correct this machine's clock, or name a backup from muster cluster snapshot list", chosen.Name)
 	}
 	return chosen, nil
 }
