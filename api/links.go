@@ -117,13 +117,10 @@ const maxLoggedPath = 1000
 // loggedPath returns the beginning of the path of a request, without the secret of a one-time link or of an address for installers.
 func loggedPath(root, path string) string {
 	path = model.CutText(path, maxLoggedPath)
-	rest, ok := strings.CutPrefix(path, root)
-	if !ok {
-		return path
-	}
+	rest := strings.TrimPrefix("/"+strings.TrimLeft(path, "/"), root) // a link with a wrong root is not used up, and so is still a secret
 	word, after, more := strings.Cut(strings.TrimLeft(rest, "/"), "/")
 	if word != "links" && word != "boot" || !more || after == "" {
 		return path
 	}
-	return root + "/" + word + "/..."
+	return strings.TrimSuffix(path, after) + "..."
 }
