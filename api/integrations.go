@@ -50,8 +50,7 @@ func listPrometheusTargets(c *call, r state.Reader, at scope) (any, error) {
 	}
 	targets := []spec.PrometheusTarget{}
 	for _, h := range selection.Hosts {
-		address := h.Summary.Address
-		if ip, err := netip.ParseAddr(address); err == nil && ip.Zone() == "" || dnsName.MatchString(address) {
+		if address := validAddress(&h.Summary); address != "" {
 			target := net.JoinHostPort(address, strconv.FormatUint(port, 10))
 			targets = append(targets, spec.PrometheusTarget{Targets: []string{target}, Labels: targetLabels(at.org.Name, &h.Summary)})
 		}
@@ -59,11 +58,20 @@ func listPrometheusTargets(c *call, r state.Reader, at scope) (any, error) {
 	return targets, nil
 }
 
+// validAddress returns the address of a host if it is an IP address or a DNS name, and else "". The machine reports it, and ssh would take
+// one that begins with a hyphen for an option.
+func validAddress(h *model.HostSummary) string {
+	if ip, err := netip.ParseAddr(h.Address); err == nil && ip.Zone() == "" || dnsName.MatchString(h.Address) {
+		return h.Address
+	}
+	return ""
+}
+
 // hostProperties returns what other tools get of a host, besides its applications and labels. It has no settings, and so no secrets.
 func hostProperties(org string, h *model.HostSummary) map[string]string {
 	return map[string]string{
 		"id": h.UUID, "organization": org, "environment": h.Environment, "host": h.Name, "status": string(h.Status), "agent": h.Agent,
-		"address": h.Address, "os": h.OS, "platform": h.Platform, "distribution": h.Distribution,
+		"address": validAddress(h), "os": h.OS, "platform": h.Platform, "distribution": h.Distribution,
 	}
 }
 

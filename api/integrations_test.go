@@ -44,7 +44,7 @@ func TestPrometheusGetsHostsWithValidAddresses(t *testing.T) {
 func TestAnsibleGetsGroupsAndNoTemplates(t *testing.T) {
 	t.Parallel()
 	f := newSeededFleet(t, 5)
-	f.putDocument(0, model.DocumentFacts, `{"os": "{{ 6 * 7 }}"}`)
+	f.putDocument(0, model.DocumentFacts, `{"os": "{{ 6 * 7 }}", "address": "-oProxyCommand=id"}`)
 	f.write("POST", inStaging+"/hosts/", `{"name": "a b"}`)
 	var inventory spec.AnsibleInventory
 	f.read(inAcme+"/hosts/_ansible?q=-app:cache", &inventory)
@@ -58,6 +58,9 @@ func TestAnsibleGetsGroupsAndNoTemplates(t *testing.T) {
 	vars := inventory["_meta"].Hostvars["prod+web-00000.fra"]
 	if vars["ansible_host"] != "acme+prod+web-00000.fra.muster" || !reflect.DeepEqual(vars["muster_os"], map[string]any{"__ansible_unsafe": "{{ 6 * 7 }}"}) {
 		t.Errorf("the variables are %v", vars)
+	}
+	if other := inventory["_meta"].Hostvars["prod+db-00002.lon"]; vars["muster_address"] != "" || other["muster_address"] != "10.0.0.3" {
+		t.Errorf("the addresses are %v and %v", vars["muster_address"], other["muster_address"])
 	}
 	f.play([]exchange{{"GET", inAcme + "/hosts/_ansible?q=name:none*", "", 200, `{"_meta":{"hostvars":{}}}`}})
 }
