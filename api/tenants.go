@@ -5,6 +5,7 @@ import (
 	"encoding/csv"
 	"errors"
 	"net/http"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -124,15 +125,15 @@ func (c *call) period(now time.Time) (p usage.Period, err error) {
 	return p, err
 }
 
+// formulaStart matches what a spreadsheet would run as a formula. In many languages, it also begins a cell at a semicolon.
+var formulaStart = regexp.MustCompile(`(^|;)([ "]*[=+@-])`)
+
 // usageCSV returns usage as CSV, with the names of its JSON fields as the heading.
 func usageCSV(days []model.Usage) (reply, error) {
 	rows := [][]string{{"day", "organization", "uuid", "deleted", "hostHours", "peakHosts", "changes", "bytes"}}
 	for _, d := range days {
-		if strings.IndexAny(d.Organization, "=+-@") == 0 { // a spreadsheet would run it as a formula
-			d.Organization = "'" + d.Organization
-		}
 		rows = append(rows, []string{
-			d.Day, d.Organization, d.UUID, strconv.FormatBool(d.Deleted),
+			d.Day, formulaStart.ReplaceAllString(d.Organization, "$1'$2"), d.UUID, strconv.FormatBool(d.Deleted),
 			strconv.Itoa(d.HostHours), strconv.Itoa(d.PeakHosts), strconv.Itoa(d.Changes), strconv.FormatInt(d.Bytes, 10),
 		})
 	}

@@ -212,7 +212,7 @@ func TestSuspensionDefersLinksAndInvitationsButNotAnInstallation(t *testing.T) {
 func TestUsageIsForAdministratorsOfTheOrganizationAndTheSite(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()
-	s.play([]exchange{{"POST", "/organizations/", `{"name": "=1+1, \"x\""}`, 201, ""}})
+	s.play([]exchange{{"POST", "/organizations/", `{"name": "=1+1, \"x\";=2"}`, 201, ""}})
 	if err := usage.Step(t.Context(), s.db, state.NewWatchSet(), true); err != nil {
 		t.Fatal(err)
 	}
@@ -232,7 +232,7 @@ func TestUsageIsForAdministratorsOfTheOrganizationAndTheSite(t *testing.T) {
 	}
 	d := days.Items[0]
 	a := s.raw("GET", "/usage/?to="+d.Day, "", "Accept", spec.MediaCSV)
-	for _, want := range []string{"day,organization,uuid,deleted,hostHours,peakHosts,changes,bytes\n", d.Day + ",acme," + d.UUID + ",false,", fmt.Sprintf(",1,0,%d\n", d.Bytes), `,"'=1+1, ""x""",`} {
+	for _, want := range []string{"day,organization,uuid,deleted,hostHours,peakHosts,changes,bytes\n", d.Day + ",acme," + d.UUID + ",false,", fmt.Sprintf(",1,0,%d\n", d.Bytes), `,"'=1+1, ""x"";'=2",`} {
 		if !strings.Contains(a.body, want) || !strings.HasPrefix(a.header.Get("Content-Type"), spec.MediaCSV) {
 			t.Errorf("%q lacks %q", a.body, want)
 		}

@@ -80,7 +80,8 @@ export const withFlags = (line, values) => line.replace(/^('[^']*'|\\.|[^'\\])*?
 /** csv returns rows of values as CSV. Text that a spreadsheet would run as a formula gets a leading apostrophe. */
 export function csv(rows) {
   const field = (value) => {
-    const text = typeof value === "number" ? String(value) : String(value ?? "").replace(/^[=+\-@\t\r]/, "'$&");
+    // In many languages, a spreadsheet also begins a cell at a semicolon.
+    const text = typeof value === "number" ? String(value) : String(value ?? "").replace(/(^|;)([ "]*[=+\-@\t\r])/g, "$1'$2");
     return /[",\r\n]/.test(text) ? `"${text.replaceAll('"', '""')}"` : text;
   };
   return rows.map((row) => row.map(field).join(",") + "\n").join("");

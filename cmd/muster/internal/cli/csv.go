@@ -3,6 +3,7 @@ package cli
 import (
 	"encoding/csv"
 	"encoding/json"
+	"regexp"
 	"strconv"
 	"strings"
 
@@ -34,6 +35,9 @@ func (p printer) writeCSV(rows [][]string) error {
 	return csv.NewWriter(p.w).WriteAll(rows)
 }
 
+// formulaAfterSemicolon matches a formula for spreadsheets in languages in which a semicolon begins a cell.
+var formulaAfterSemicolon = regexp.MustCompile(`;([ "]*[=+@-])`)
+
 // csvCell makes a string of another user harmless: it removes control characters except newlines, and puts an apostrophe before what a
 // spreadsheet would run as a formula.
 func csvCell(text string) string {
@@ -41,7 +45,7 @@ func csvCell(text string) string {
 	for i := range lines {
 		lines[i] = oneLine(lines[i])
 	}
-	text = strings.Join(lines, "\n")
+	text = formulaAfterSemicolon.ReplaceAllString(strings.Join(lines, "\n"), ";'$1")
 	start := strings.TrimSpace(text)
 	if _, err := strconv.ParseFloat(start, 64); err != nil && len(start) > 1 && strings.Contains("=+-@", start[:1]) {
 		return "'" + text

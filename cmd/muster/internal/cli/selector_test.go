@@ -23,9 +23,9 @@ func TestEnvironmentNarrowsAllAlternatives(t *testing.T) {
 
 func TestCSVQuotesCellsAndDisarmsFormulas(t *testing.T) {
 	var out strings.Builder
-	items := documentsOf([]map[string]any{{"a": "x,\"y\"\nz", "b": -1}, {"a": "=cmd()", "b": "e\x1b[2J"}})
+	items := documentsOf([]map[string]any{{"a": "x,\"y\"\nz", "b": -1}, {"a": "=cmd();=1;a", "b": "e\x1b[2J"}})
 	err := printer{&out, formCSV}.printList(items, columns("A", "a", "B", "b"))
-	if want := "A,B\n\"x,\"\"y\"\"\nz\",-1\n'=cmd(),e [2J\n"; err != nil || out.String() != want {
+	if want := "A,B\n\"x,\"\"y\"\"\nz\",-1\n'=cmd();'=1;a,e [2J\n"; err != nil || out.String() != want {
 		t.Errorf("%q, %v", out.String(), err)
 	}
 }

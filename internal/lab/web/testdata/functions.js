@@ -46,7 +46,7 @@ async (load) => {
   check(() => ui.shellWord("a\x03b\\c"), String.raw`'a'"$(printf '\3')"'b'\\'c'`);
   check(() => ui.validate(ui.formOf({ constructor: { type: "string", required: true } }), {}), ["This is required."]);
   check(() => ui.command("a", 0, "$(it's)", { org: "b c", all: true, env: "" }), `muster a 0 '$(it'\\''s)' -O 'b c' --all`);
-  check(() => ui.csv([["=1+1", 'a,"b"', -1, undefined]]), `'=1+1,"a,""b""",-1,\n`);
+  check(() => ui.csv([["=1+1;=2", 'a,"b"', -1, undefined]]), `'=1+1;'=2,"a,""b""",-1,\n`);
 
   check(() => ui.match("/o/:org/hosts/:env/:host/:tab?", ui.hostURL("a b", "?#", "é")), { org: "a b", env: "?#", host: "é" });
   check(() => ["/o", "/o/a/b", "/o/%E0"].map((path) => ui.match("/o/:org", path)), [null, null, null]);
