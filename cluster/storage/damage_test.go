@@ -93,6 +93,13 @@ func TestDamageToAnyFileOfTheLogIsReported(t *testing.T) {
 	})
 }
 
+// The first node of a cluster has no --join, and creates a second cluster if its directory is only emptied.
+func TestDamagedLogNamesTheFlagsForJoining(t *testing.T) {
+	if text := ErrDamaged.Error(); !strings.Contains(text, "--join and --token-file") {
+		t.Errorf("the error is %q", text)
+	}
+}
+
 // ErrDamaged tells the operator to empty the data directory, so a log that is whole must not cause it.
 func TestLogThatIsInUseOrClosedIsNotDamaged(t *testing.T) {
 	bothStores(t, func(t *testing.T, store string) {
