@@ -161,7 +161,8 @@ func TestEveryTypedMethodReachesItsRoute(t *testing.T) {
 
 // readsWithoutObject returns the reads for which hostileSite has no object or no cluster.
 func readsWithoutObject() []string {
-	return []string{"GetDHCPConfig", "ReadMachineFile", "DownloadApplicationPicture", "DownloadDistributionPicture", "GetClusterStatus", "ListJoinTokens", "SaveSnapshot"}
+	return []string{"GetDHCPConfig", "ReadMachineFile", "DownloadApplicationPicture", "DownloadDistributionPicture", "GetClusterStatus", "ListJoinTokens", "SaveSnapshot",
+		"ListLogLevels", "SaveDebugBundle"}
 }
 
 // arguments returns the arguments of a route's typed method: names of existing objects, and empty values for the rest.
