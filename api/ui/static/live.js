@@ -54,7 +54,8 @@ const store = new Store(read);
 /**
  * useData returns the answer of a path, and keeps it current.
  * @param {string | null | false} path nothing is read without one
- * @param {import("./store.js").Options & {keep?: boolean}} [options] on: the types of events that outdate it, by default all;
+ * @param {import("./store.js").Options & {keep?: boolean}} [options] on: the types of events that outdate it, by default all; the user's own writes
+ *   outdate it too, unless the list is empty;
  *   every: milliseconds between reads of data without events; keep: return the data of the previous path until the answer comes
  * @returns {import("./store.js").State & {reload: () => void}}
  */

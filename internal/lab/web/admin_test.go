@@ -192,6 +192,12 @@ func TestSiteIsAdministeredInTheBrowser(t *testing.T) {
 	p.Click("Delete")
 	submit(p)
 	p.Gone("visitor@example.org")
+	p.Click("Add user")
+	p.Fill("User name", "second")
+	p.Fill("Password", "a long password")
+	p.Fill("Mail address", "second@example.org")
+	submit(p)
+	p.See("second@example.org")
 
 	deliverTests(p)
 	copyOrganization(p)

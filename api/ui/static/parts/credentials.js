@@ -48,7 +48,7 @@ export function Sessions({ path, end, actions }) {
     timeColumn("Expires", "expires"),
     end && buttonColumn((session) => [end(session)]),
   ];
-  const source = useData(`${path}/sessions/`, { on: [] });
+  const source = useData(`${path}/sessions/`, { on: ["user"] });
   return html`<${TableCard} title="Sessions" source=${source} columns=${columns} actions=${actions} empty="Not signed in anywhere." />`;
 }
 
@@ -65,6 +65,6 @@ export function Identities({ path, unlink, actions }) {
     timeColumn("Linked", "created"),
     buttonColumn(remove),
   ];
-  const source = useData(`${path}/identities/`, { on: [] });
+  const source = useData(`${path}/identities/`, { on: ["user"] });
   return html`<${TableCard} title="Identities" source=${source} columns=${columns} actions=${actions} empty="No identity provider is linked." />`;
 }

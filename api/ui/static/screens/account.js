@@ -106,7 +106,7 @@ function Invitations() {
     { title: "Waits for", value: (row) => (row.accepted ? "An administrator's confirmation" : "Your answer") },
     buttonColumn(answers),
   ];
-  const source = useData("/account/invitations/", { on: [] });
+  const source = useData("/account/invitations/", { on: ["user"] });
   return html`<${TableCard} title="Invitations" source=${source} columns=${columns} empty="You have no open invitation." />`;
 }
 

@@ -71,7 +71,7 @@ function actionsOf(name) {
 
 function User({ name }) {
   const path = apiPath("users", name);
-  const { data: user, error } = useData(path, { on: [] });
+  const { data: user, error } = useData(path, { on: ["user"] });
   const actions = actionsOf(name);
   const details = () => html`
     <${Facts} items=${Object.entries({ Name: user.fullname, Mail: user.email, Role: role(user) })} />
@@ -100,7 +100,7 @@ function AllUsers() {
   return html`
     <${Page} title="Users" command=${command("user", "list")}>${button({ label: "Add user", run: addUser }, "primary")}<//>
     <${SiteTabs} current="users" />
-    <${List} source=${useData("/users/", { on: [] })} noun="user" columns=${columns} />
+    <${List} source=${useData("/users/", { on: ["user"] })} noun="user" columns=${columns} />
   `;
 }
 
