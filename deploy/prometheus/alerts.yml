@@ -20,6 +20,15 @@ groups:
           summary: The node {{ $labels.instance }} knows no leader, so it accepts no writes.
           runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musternoleader
 
+      - alert: MusterSeveralLeaders
+        expr: sum by (job) (muster_cluster_is_leader) > 1
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: Several nodes lead, so they are separate clusters with different data.
+          runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musterseveralleaders
+
       - alert: MusterNoFailureTolerance
         expr: max by (job) (muster_cluster_failure_tolerance) < 1
         for: 10m

@@ -35,6 +35,21 @@ tests:
               summary: The node n1 knows no leader, so it accepts no writes.
               runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musternoleader
 
+  - name: "MusterSeveralLeaders: scrapes around an election are no alert, a second cluster is"
+    interval: 30s
+    input_series:
+      - {series: 'muster_cluster_is_leader{job="muster",instance="n1"}', values: 1 1 0 0 1x10}
+      - {series: 'muster_cluster_is_leader{job="muster",instance="n2"}', values: 0 1x14}
+    alert_rule_test:
+      - {eval_time: 3m, alertname: MusterSeveralLeaders, exp_alerts: []}
+      - eval_time: 5m
+        alertname: MusterSeveralLeaders
+        exp_alerts:
+          - exp_labels: {severity: critical, job: muster}
+            exp_annotations:
+              summary: Several nodes lead, so they are separate clusters with different data.
+              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musterseveralleaders
+
   - name: "MusterNoFailureTolerance: it goes on under another leader"
     interval: 1m
     input_series:
