@@ -188,15 +188,15 @@ func TestReplyIsRetriedWhenStoreFails(t *testing.T) {
 			s, ds := a.connect()
 			id := r.queueChange(a, 1)
 			o, _ := a.nextOrder(ds)
+			began := time.Now()
 			f.fail.Store(&failure)
 			f.tries.Store(0)
 			reply := oneStep(o.ID, 1, wire.StepResult{Status: wire.StatusOK})
 			a.send(s, wire.KindResult, bus.TopicReply, reply)
 			poll.Until(r.t, "an attempt", func() bool { return f.tries.Load() > 0 })
 			if !errors.Is(failure, state.ErrFenced) { // a fenced leader stops, so it needs no pause
-				began, spin := time.Now(), time.NewTimer(300*time.Millisecond)
-				<-spin.C
-				if n, took := f.tries.Load(), time.Since(began); n > 4+int64(2*took/time.Second) {
+				<-time.After(300 * time.Millisecond)
+				if n, took := f.tries.Load(), time.Since(began); n > 20+int64(2*took/time.Second) { // other duties write too
 					t.Errorf("%d tries in %s", n, took)
 				}
 			}
