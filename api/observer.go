@@ -51,7 +51,7 @@ func (c *call) observe(status int, err error) {
 // organizationName returns the name of the organization that the request is about, or "".
 func (c *call) organizationName() string {
 	if name, ok := c.params["org"]; ok || c.charged == "" {
-		return model.CutText(name, maxLoggedPath)
+		return model.CutText(name, maxLoggedPath/4)
 	}
 	if org, ok := state.Get[model.OrganizationRow](c.srv.cfg.Store.Local(), c.charged); ok { // of a one-time address
 		return org.Name

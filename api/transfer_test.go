@@ -169,7 +169,7 @@ func inFile() map[string]string {
 		"hostsession": work, "applied": work, "notapplied": work, "waiver": work, "question": work,
 		"rollout": work, "rollouthost": work, "execution": work, "sitefolder": own,
 		"change": work, "changecounter": work, "order": work, "request": work, "requestmark": work, "deferredplan": work, "deferredcounter": work, "deferredprogress": work,
-		"role": "", "membership": work, "hoststate": work, "hostcounts": work, "usage": work,
+		"role": "", "membership": work, "hoststate": work, "hostcounts": work, "usage": work, "backup": own,
 		"bus": work, "delivery": work, "webhookhealth": work, "mail": work, "eventmark": work, "filelink": work,
 		"document": machine, "facts": machine, "documenthistory": machine, "run": work, "runanswers": work, "design": "loaded from a folder of their own",
 		"enroltoken": own, "discovery": own, "applicationkey": own, "orgkey": own, "lastuse": own,

@@ -42,7 +42,7 @@ type LogLevelRequest struct {
 
 // LogLevel is the log level of a node.
 type LogLevel struct {
-	Node       string `json:"node"`
+	Node       string `json:"node"`                 // name of the node
 	Level      string `json:"level,omitempty"`      // in use
 	Configured string `json:"configured,omitempty"` // the level of its configuration
 	Until      string `json:"until,omitempty"`      // when the configured level returns

@@ -27,7 +27,8 @@ func mentionedCommands(name, text string) (all [][]string) {
 	if strings.HasSuffix(name, ".go") {
 		text = goStrings(text)
 	}
-	text = strings.NewReplacer("-g muster", "", "-u muster", "").Replace(text) // the group and the user
+	// The group, the user, and the names of objects in Docker and Kubernetes.
+	text = regexp.MustCompile(`(-[gun]|namespace|exec|install|upgrade|rollback|secret|generic) muster `).ReplaceAllString(text, " ")
 	for _, m := range regexp.MustCompile("(?m)(?:^|\\\\n|bin/|[ \t`\"'(>])muster((?: [a-z][a-z-]*)+)").FindAllStringSubmatch(text, -1) {
 		all = append(all, strings.Fields(m[1]))
 	}

@@ -27,7 +27,7 @@ func listBackupsCommand() command {
 	return command{use: "list", short: "List the backups in S3, the oldest first", access: offline, without: []string{"server"}, flags: bucketFlags, run: listBackups,
 		long: `List the backups in S3, the oldest first. It needs no running cluster. KEY is the id of the cluster key that a backup is
 encrypted with.`,
-		example: "  muster cluster snapshot list --backup-url https://s3.example.org/backups/muster \\\n    --backup-credentials-file s3-credentials"}
+		example: "  muster cluster snapshot list --backup-url https://s3.example.org/backups --backup-credentials-file s3-keys"}
 }
 
 func fetchBackupCommand() command {
