@@ -27,14 +27,37 @@ func metricsSection() section {
 	}}
 }
 
-func runMetrics(ctx context.Context, r *run) (err error) {
+// runMetrics measures several pairs of clusters, since two equal clusters also differ by several percent for as long as they run.
+func runMetrics(ctx context.Context, r *run) error {
 	load, err := BuildLoad(ctx, r.dir)
 	if err != nil {
 		return err
 	}
-	var both [2]*Muster // without metrics, and with them
+	var loads [2][]LoadReport
+	for pair := range pick(r, 10, 1) {
+		err := r.withPair(ctx, pair, func(ctx context.Context, both [2]*Muster, interval time.Duration) error {
+			if pair == 0 {
+				if err := r.compareIdle(ctx, both, 3*interval); err != nil {
+					return err
+				}
+			}
+			return r.measurePuts(ctx, load, both, &loads)
+		})
+		if err != nil {
+			return err
+		}
+	}
+	rate, cpu := func(l LoadReport) float64 { return l.Rate }, func(l LoadReport) float64 { return l.CPU }
+	r.add(Compare(rowMetricsPut, each(loads[1], rate), each(loads[0], rate), AtLeast(0.95)))
+	r.add(Compare(rowMetricsPutTime, each(loads[1], cpu), each(loads[0], cpu), AtMost(1.05)))
+	return nil
+}
+
+// withPair starts a cluster without metrics and one with them, and scrapes the second at intervals while measure runs.
+func (r *run) withPair(ctx context.Context, pair int, measure func(context.Context, [2]*Muster, time.Duration) error) (err error) {
+	var both [2]*Muster
 	for i := range both {
-		cfg := site.Config{Bin: r.bin, Dir: filepath.Join(r.dir, fmt.Sprint(i)), Admin: i == 1, Args: []string{"--raft-store", r.store, "--snapshot-every", "0"}}
+		cfg := site.Config{Bin: r.bin, Dir: filepath.Join(r.dir, fmt.Sprint(2*pair+i)), Admin: i == 1, Args: []string{"--raft-store", r.store, "--snapshot-every", "0"}}
 		if both[i], err = startMusterWith(ctx, cfg); err != nil {
 			return err
 		}
@@ -57,10 +80,7 @@ func runMetrics(ctx context.Context, r *run) (err error) {
 	})
 	g.Go(func() error {
 		defer stop()
-		if err := r.compareIdle(ctx, both, 3*interval); err != nil {
-			return err
-		}
-		return r.comparePuts(ctx, load, both)
+		return measure(ctx, both, interval)
 	})
 	return g.Wait()
 }
@@ -125,9 +145,9 @@ func (r *run) compareIdle(ctx context.Context, both [2]*Muster, period time.Dura
 	return nil
 }
 
-func (r *run) comparePuts(ctx context.Context, load string, both [2]*Muster) error {
-	var loads [2][]LoadReport
-	for round := range pick(r, 9, 2) {
+// measurePuts adds the results of each cluster to loads.
+func (r *run) measurePuts(ctx context.Context, load string, both [2]*Muster, loads *[2][]LoadReport) error {
+	for round := range pick(r, 3, 2) {
 		for turn := range both {
 			i := (round + turn) % 2 // each goes first in every other round
 			l, err := Load(ctx, load, both[i], "-op", "put", "-clients", "64", "-keys", "16", "-time", pick(r, 2*time.Second, time.Second).String())
@@ -143,8 +163,5 @@ func (r *run) comparePuts(ctx context.Context, load string, both [2]*Muster) err
 			}
 		}
 	}
-	rate, cpu := func(l LoadReport) float64 { return l.Rate }, func(l LoadReport) float64 { return l.CPU }
-	r.add(Compare(rowMetricsPut, each(loads[1], rate), each(loads[0], rate), AtLeast(0.95)))
-	r.add(Compare(rowMetricsPutTime, each(loads[1], cpu), each(loads[0], cpu), AtMost(1.05)))
 	return nil
 }
