@@ -41,6 +41,8 @@ func TestBackupSettingsAreChecked(t *testing.T) {
 		"backup-url: https://s3.example.org/backups": "needs --backup-credentials-file",
 		"backup-url: s3://backups":                   "--backup-url: give the endpoint",
 		"backup-credentials-file: file":              "need --backup-url",
+		"backup-every: 10m":                          "need --backup-url",
+		"backup-keep: 7":                             "need --backup-url",
 		"backup-every: 0s":                           "1s or more",
 	} {
 		if _, err := loaded(t, "name: n1\n"+text); err == nil || !strings.Contains(err.Error(), want) {

@@ -27,15 +27,16 @@ const (
 )
 
 func (c *s3Config) define(s *settings) {
+	defaults := s3Config{Every: time.Hour, Keep: 168}
 	s.StringVar(&c.URL, "backup-url", "", "bucket of S3 to which the leader uploads encrypted snapshots, the same on all nodes: https://HOST/BUCKET[/PREFIX] (default: none)")
 	s.StringVar(&c.CredentialsFile, "backup-credentials-file", "", "`file` with aws_access_key_id and aws_secret_access_key for --backup-url, like ~/.aws/credentials")
 	s.StringVar(&c.Region, "backup-region", "", "region of that bucket (default: as its host name or the server says)")
-	s.duration(&c.Every, "backup-every", time.Hour, time.Second, 0, "interval of backups to S3")
-	s.number(&c.Keep, "backup-keep", 168, 0, 0, "how many backups to keep in S3; 0 deletes none")
+	s.duration(&c.Every, "backup-every", defaults.Every, time.Second, 0, "interval of backups to S3")
+	s.number(&c.Keep, "backup-keep", defaults.Keep, 0, 0, "how many backups to keep in S3; 0 deletes none")
 	s.check(func() error {
 		if c.URL == "" {
-			if c.CredentialsFile != "" || c.Region != "" {
-				return errors.New("--backup-credentials-file and --backup-region need --backup-url")
+			if *c != defaults {
+				return errors.New("--backup-credentials-file, --backup-region, --backup-every and --backup-keep need --backup-url: without it nothing is uploaded")
 			}
 			return nil
 		}
