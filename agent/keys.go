@@ -75,8 +75,8 @@ func (k sealingKeys) write(dir string) error {
 
 // keyring seals and opens the messages of an agent, and follows the rotations of both sides. It is safe for concurrent use.
 //
-// Sealing keys and those of the organization are used even if they cannot be stored, so that an agent with a full disk stays reachable. After a restart its heartbeat shows
-// the stored keys, and both sides agree again.
+// Sealing keys and those of the organization are used even if they cannot be stored, so that an agent with a full disk stays reachable.
+// After a restart its heartbeat shows the stored keys, and both sides agree again.
 type keyring struct {
 	log     *slog.Logger
 	dir     string

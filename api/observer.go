@@ -22,7 +22,7 @@ type Answered struct {
 	Status      int
 	Read        bool          // the method only reads
 	Waited      bool          // it waited for changes or was a stream, so Took is not the server's speed
-	Took        time.Duration //
+	Took        time.Duration // until the response was sent
 	Limit       string        // the limit that refused it, or ""
 	Unsupported bool          // the route is not built
 	Abandoned   bool          // the client disconnected before the response

@@ -36,9 +36,7 @@ type info struct {
 	Time           time.Time `json:"time,omitzero"`    // of the cluster
 	Expect         int       `json:"expect,omitempty"` // see Bootstrap
 	APICertExpires time.Time `json:"apiCertExpires,omitzero"`
-	GossipKeys     []string  `json:"gossipKeys,omitempty"`  // ids, the active one first
-	ClusterKeys    []string  `json:"clusterKeys,omitempty"` // ids
-	authorityInfo
+	heldKeys
 	Detail     string   `json:"detail,omitempty"`
 	GoneLeader string   `json:"goneLeader,omitempty"` // see Node
 	Elections  int      `json:"elections,omitempty"`
@@ -47,8 +45,10 @@ type info struct {
 	Disk       string   `json:"disk,omitempty"`  // why it should not lead
 }
 
-// authorityInfo is the content of a node's authorityStore, without the keys.
-type authorityInfo struct {
+// heldKeys names the keys that a node has. Rotations wait until all members have the new one.
+type heldKeys struct {
+	GossipKeys    []string `json:"gossipKeys,omitempty"`  // ids, the active one first
+	ClusterKeys   []string `json:"clusterKeys,omitempty"` // ids
 	Authorities   []string `json:"authorities,omitempty"` // fingerprints
 	AuthorityStep int      `json:"authorityStep,omitempty"`
 }
@@ -60,11 +60,11 @@ func (n *Node) info() info {
 			Version: n.cfg.Version, Schema: n.cfg.Schema,
 		},
 		Applied: n.store.AppliedIndex(), Term: n.raft.CurrentTerm(), Leader: n.leaderName(), ContactMs: -1, LastIndex: n.raft.LastIndex(),
-		LogStore: n.cfg.RaftStore, CertExpires: n.id.Identity().Expires(), ClusterKeys: n.keys.ring.IDs(), Disk: n.disk.Disk.Problem(),
+		LogStore: n.cfg.RaftStore, CertExpires: n.id.Identity().Expires(), Disk: n.disk.Disk.Problem(),
 		Elections: n.elections.count(time.Now()), Warnings: n.Warnings(), Clock: n.cfg.Now(), Time: n.now(), Expect: n.cfg.Bootstrap.Expect,
 	}
 	cas, step := n.authorities.get()
-	in.authorityInfo = authorityInfo{cas.Fingerprints(), step}
+	in.heldKeys = heldKeys{ClusterKeys: n.keys.ring.IDs(), Authorities: cas.Fingerprints(), AuthorityStep: step}
 	in.LastTerm, _ = strconv.ParseUint(n.raft.Stats()["last_log_term"], 10, 64)
 	if n.raft.State() == raft.Leader {
 		in.ContactMs = 0

@@ -4036,13 +4036,6 @@ func (c *Client) GetSchedule(ctx context.Context, org string, opts ...Option) (s
 	return result[spec.Schedule](ctx, c.request("schedule.show", "", opts, org))
 }
 
-// GetMetrics returns gauges of the hosts, changes, rollouts and quota of an organization, in the text format of Prometheus.
-//
-//	GET /organizations/{org}/metrics
-func (c *Client) GetMetrics(ctx context.Context, org string, opts ...Option) ([]byte, error) {
-	return result[[]byte](ctx, c.request("metrics.show", "", opts, org))
-}
-
 // GetOwnQuota returns the quota of an organization and its use, to its members.
 //
 //	GET /organizations/{org}/quota
@@ -4113,6 +4106,13 @@ func (c *Client) ListSiteUsage(ctx context.Context, opts ...Option) ([]model.Usa
 //   - [WithTo]: Last day in UTC; by default today.
 func (c *Client) ListUsage(ctx context.Context, org string, opts ...Option) ([]model.Usage, error) {
 	return items[model.Usage](ctx, c.request("organizations.usage.list", "", opts, org))
+}
+
+// GetMetrics returns gauges of the hosts, changes, rollouts and quota of an organization, in the text format of Prometheus.
+//
+//	GET /organizations/{org}/metrics
+func (c *Client) GetMetrics(ctx context.Context, org string, opts ...Option) ([]byte, error) {
+	return result[[]byte](ctx, c.request("metrics.show", "", opts, org))
 }
 
 // GetOpenAPI returns the route table as an OpenAPI 3.1 document.

@@ -182,10 +182,6 @@ func ownSiteRoutes() []Section {
 				Query: []Param{param[string]("cron", "Cron expression of the job."), param[string]("date", "Date of the job.")},
 				Func:  "GetSchedule", Doc: "returns the next times at which a job would run."},
 		}},
-		{Own, "Metrics", []Row{
-			{Name: "metrics.show", Method: GET, Path: "{O}/metrics", Status: 200, Response: raw(MediaPlain),
-				Func: "GetMetrics", Doc: "returns gauges of the hosts, changes, rollouts and quota of an organization, in the text format of Prometheus."},
-		}},
 		{Own, "Quotas", []Row{
 			{Name: "quota.show", Method: GET, Path: "{O}/quota", Status: 200, Response: jsonOf[model.QuotaUse](),
 				Func: "GetOwnQuota", Doc: "returns the quota of an organization and its use, to its members."},

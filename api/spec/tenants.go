@@ -5,7 +5,7 @@ import "github.com/muster-hq/muster/fsm/model"
 // MediaCSV is the media type of a table with a heading.
 const MediaCSV = "text/csv"
 
-// tenantSection returns the routes that suspend organizations and report their usage.
+// tenantSection returns the routes that suspend organizations and report their usage and metrics.
 func tenantSection() Section {
 	days := unpagedListOf[model.Usage]()
 	days.Media = MediaCSV
@@ -15,7 +15,7 @@ func tenantSection() Section {
 			param[string]("to", "Last day in UTC; by default today."))
 	}
 	const asCSV = " It returns CSV to a client that accepts " + MediaCSV + "."
-	return Section{Own, "Suspensions and usage", []Row{
+	return Section{Own, "Suspensions, usage and metrics", []Row{
 		{Name: "suspensions.set", Method: PUT, Path: "/suspensions/{name}", Status: 200, Body: jsonOf[model.Suspension](), Response: jsonOf[model.Suspension](),
 			Func: "SuspendOrganization", Doc: "suspends an organization, or replaces the reason."},
 		{Name: "suspensions.delete", Method: DELETE, Path: "/suspensions/{name}", Status: 204,
@@ -25,5 +25,7 @@ func tenantSection() Section {
 			Func:  "ListSiteUsage", Doc: "returns the usage of all organizations for each day, including deleted ones." + asCSV},
 		{Name: "organizations.usage.list", Method: GET, Path: "{O}/usage/", Status: 200, Response: days, Query: period(),
 			Func: "ListUsage", Doc: "returns the usage of an organization for each day, to its administrators." + asCSV},
+		{Name: "metrics.show", Method: GET, Path: "{O}/metrics", Status: 200, Response: raw(MediaPlain),
+			Func: "GetMetrics", Doc: "returns gauges of the hosts, changes, rollouts and quota of an organization, in the text format of Prometheus."},
 	}}
 }

@@ -18,7 +18,8 @@ Run it again to replace the reason. muster organization quota list shows which o
 const usageHelp = `List what organizations have used on each day, in UTC: by default on the last 31 days.
 
 HOST-HOURS adds up the largest number of hosts in each hour that has begun. CHANGES counts those that were sent to agents.
-BYTES is the most that the organization stored. Days are kept for at least 400 days, also after the organization's deletion.
+BYTES is the most that the organization stored, measured every 5 minutes.
+Days are kept for at least 400 days, also after the organization's deletion.
 
 Administrators of the site see all organizations. Administrators of an organization see theirs: without a name, the current one.`
 

@@ -52,7 +52,7 @@ import_pause() {
 	tar -c manifest.json config.json layer.tar | ctr -n k8s.io images import -
 }
 
-# The kubelet insists on a memory hierarchy and on three settings of the kernel. It gets a read-only hierarchy and plain files, since the
+# The kubelet needs a memory hierarchy and three settings of the kernel. It gets a read-only hierarchy and plain files, since the
 # real ones belong to the whole machine.
 run_kubelet() {
 	mount --make-private /sys/fs/cgroup
