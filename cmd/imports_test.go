@@ -119,6 +119,13 @@ func TestImportTableKeepsRulesOutOfStateMachine(t *testing.T) {
 	}
 }
 
+// The agent plans with fsm/state, but must not carry the database below it.
+func TestAgentHasNoDatabase(t *testing.T) {
+	if deps := dependencies(t)["cmd/muster-agent"]; !slices.Contains(deps, "fsm/state") || slices.Contains(deps, "fsm/state/disk") {
+		t.Errorf("the agent depends on %v", deps)
+	}
+}
+
 // TestImportTableSeesABreach tries the means of the check: the command does depend on the server's packages.
 func TestImportTableSeesABreach(t *testing.T) {
 	ds := dependencies(t)["cmd/muster"]

@@ -172,8 +172,16 @@ func (*RolloutHostRow) Table() string { return "rollouthost" }
 // Key returns RolloutHostKey.
 func (h *RolloutHostRow) Key() string { return RolloutHostKey(h.Rollout, h.HostID) }
 
-// Ranges returns the hosts of the rollout.
-func (h *RolloutHostRow) Ranges() []string { return []string{ObjectsOf(h.Rollout)} }
+// Ranges returns the hosts of the rollout, and those of all rollouts that have not ended.
+func (h *RolloutHostRow) Ranges() []string {
+	if h.State.Open() {
+		return []string{ObjectsOf(h.Rollout), OpenRolloutHosts}
+	}
+	return []string{ObjectsOf(h.Rollout)}
+}
+
+// OpenRolloutHosts is the range of the hosts that have not ended, in all rollouts.
+const OpenRolloutHosts = "open"
 
 // Parent returns the rollout.
 func (h *RolloutHostRow) Parent() (table, key string) { return "rollout", h.Rollout }

@@ -21,8 +21,8 @@ type Batch struct {
 
 // Batch starts a batch. End it with Publish, or with Abort after an error.
 func (s *Store) Batch() *Batch {
-	p := s.pub.Load()
 	s.historyMu.Lock()
+	p := s.pub.Load()
 	return &Batch{st: s, next: *p, trees: p.change(), growth: map[string]int64{}}
 }
 
@@ -53,8 +53,8 @@ func (b *Batch) SetEpoch(value uint64) Result {
 	return Result{Outcome: Applied, Index: b.next.index}
 }
 
-// Commit verifies a commit and applies it. A refused commit changes nothing. After an error the node must stop: either
-// the batch is half applied, or the commit raises the schema to one that this node does not know.
+// Commit verifies a commit and applies it. A refused commit changes nothing. After an error the node must stop: the
+// batch is half applied, the disk has failed, or the commit raises the schema to one that this node does not know.
 func (b *Batch) Commit(c *Commit) (Result, error) {
 	h := b.st.history
 	res := Result{Index: b.next.index}
@@ -78,7 +78,11 @@ func (b *Batch) Commit(c *Commit) (Result, error) {
 	}
 	old := make([]*record, len(c.Writes))
 	for i := range c.Writes {
-		if old[i] = b.row(c.Writes[i].Table, c.Writes[i].Key); (old[i] == nil) != c.Writes[i].Create {
+		var err error
+		if old[i], err = b.row(c.Writes[i].Table, c.Writes[i].Key); err != nil {
+			return Result{}, fmt.Errorf("apply commit %s at index %d: %w", c.ID, b.next.index, err)
+		}
+		if (old[i] == nil) != c.Writes[i].Create {
 			res.Outcome = Malformed
 			return res, nil
 		}
@@ -102,10 +106,13 @@ func (b *Batch) Commit(c *Commit) (Result, error) {
 }
 
 // row returns a row with the changes of this batch.
-func (b *Batch) row(table, key string) *record {
+func (b *Batch) row(table, key string) (*record, error) {
 	var buf [128]byte
-	rec, _ := b.trees.rows.Get(treeKey(buf[:0], table, key))
-	return rec
+	rec, ok := b.trees.rows.Get(treeKey(buf[:0], table, key))
+	if ok || b.next.disk == nil || !b.next.layout.hasTable(table) {
+		return rec, nil
+	}
+	return b.next.disk.row(table, key)
 }
 
 // raiseSchema applies a write that raises the schema. It returns false if the write is invalid, and a *SchemaError if
@@ -248,7 +255,7 @@ func (b *Batch) replace(old, rec *record) {
 		}
 		b.addUsage(rec, 1)
 	}
-	b.trees.replace(old, rec)
+	b.next.buffered += b.trees.replace(old, rec)
 }
 
 // addUsage adds the size of a row, times sign, to the storage of its organization.
@@ -258,15 +265,20 @@ func (b *Batch) addUsage(rec *record, sign int64) {
 	}
 }
 
-// Publish ends the batch. It shows the new state to readers and wakes those that watch what changed.
+// Publish ends the batch. It shows the new state to readers and wakes those that watch what changed. It
+// waits if rows arrive faster than the disk takes them.
 func (b *Batch) Publish() {
 	b.endEntry()
 	b.st.usage.add(b.growth)
 	next := b.next
 	next.rows, next.members = b.trees.rows.CommitOnly(), b.trees.members.CommitOnly()
 	b.st.publish(&next)
+	wait := b.st.startFlush()
 	b.st.historyMu.Unlock()
 	b.st.watchers.wake(b.changed)
+	if wait {
+		b.st.waitForFlush()
+	}
 }
 
 // Abort ends the batch after an error. It does not roll back the change history, so the store may still be read but

@@ -7,6 +7,7 @@ import (
 	"encoding/binary"
 	"encoding/hex"
 	"fmt"
+	"runtime"
 	"slices"
 	"strings"
 	"weak"
@@ -304,9 +305,9 @@ func DecodedContent[T any](r Reader, domain, digest string) (*T, error) {
 	if rec == nil {
 		return nil, fmt.Errorf("%w: a content is missing", ErrDecode)
 	}
-	if c := rec.cache.Load(); c != nil {
-		ref, _ := (*c).(weak.Pointer[T])
-		if t := ref.Value(); t != nil {
+	all, key := r.store().decoded, decodedKey[T](rec.key)
+	if ref, ok := all.Load(key); ok {
+		if t := ref.(weak.Pointer[T]).Value(); t != nil {
 			return t, nil
 		}
 	}
@@ -318,10 +319,14 @@ func DecodedContent[T any](r Reader, domain, digest string) (*T, error) {
 	if err := jsonv2.Unmarshal(content, t, asWritten()); err != nil {
 		return nil, fmt.Errorf("%w: a content does not read as %T: %w", ErrDecode, t, err)
 	}
-	ref := any(weak.Make(t)) // weak, since contents stay for a while after their last use
-	rec.cache.Store(&ref)
+	ref := weak.Make(t) // weak, so that the memory does not grow with the number of contents
+	all.Store(key, ref)
+	runtime.AddCleanup(t, func(ref weak.Pointer[T]) { all.CompareAndDelete(key, ref) }, ref)
 	return t, nil
 }
+
+// decodedKey identifies a content that was decoded as T by the key of its head, which follows from its bytes.
+type decodedKey[T any] string
 
 // findContent returns the head of a content, or nil. Only its absence is recorded as a read: a content never changes,
 // and a transaction may read thousands.

@@ -3,6 +3,7 @@ package state
 import (
 	"encoding/json"
 	"fmt"
+	"iter"
 	"math"
 	"time"
 
@@ -25,7 +26,8 @@ type EpochOptions struct {
 	Term uint64
 
 	// IsClusterRow reports whether a row belongs to the cluster itself and not to the restored data. Such rows are
-	// deleted and replaced by those of Current, the cluster's view before the restore, if there is one.
+	// deleted and replaced by those of Current, the cluster's view before the restore, if there is one. They must not
+	// be in tables on disk.
 	IsClusterRow func(table, key string) bool
 	Current      *View
 	// Rewrap wraps a domain's key with another cluster key. Nil leaves the keys unchanged.
@@ -81,7 +83,7 @@ func (s *Store) window() int {
 // replaceClusterRows replaces the cluster's rows in pub by those of o.Current, and rewraps keys and adds rows as the
 // options say.
 func (t trees) replaceClusterRows(pub *published, o EpochOptions) error {
-	err := pub.each("", func(rec *record) error {
+	for rec := range pub.memoryTables() {
 		if o.IsClusterRow(rec.table, rec.key) {
 			t.replace(rec, nil)
 		} else if rec.table == tableDataKeys && o.Rewrap != nil {
@@ -91,18 +93,13 @@ func (t trees) replaceClusterRows(pub *published, o EpochOptions) error {
 			}
 			t.replace(rec, next)
 		}
-		return nil
-	})
-	if err != nil {
-		return err
 	}
 	if o.Current != nil {
-		_ = o.Current.pub.each("", func(rec *record) error {
+		for rec := range o.Current.pub.memoryTables() {
 			if o.IsClusterRow(rec.table, rec.key) {
 				t.replace(nil, rec)
 			}
-			return nil
-		})
+		}
 	}
 	for i, row := range o.Add {
 		value, err := json.Marshal(row)
@@ -113,6 +110,17 @@ func (t trees) replaceClusterRows(pub *published, o EpochOptions) error {
 			version: Version{Index: pub.index, Pos: math.MaxUint32 - uint32(i)}}) // no entry has so many writes
 	}
 	return nil
+}
+
+// memoryTables yields the rows of the tables that are not on disk.
+func (p *published) memoryTables() iter.Seq[*record] {
+	return func(yield func(*record) bool) {
+		for e := range entries(p.rows, span{}) {
+			if e.value != nil && !p.layout.hasTable(e.value.table) && !yield(e.value) {
+				return
+			}
+		}
+	}
 }
 
 // rewrap returns the row of a domain's keys with each key wrapped again by f.

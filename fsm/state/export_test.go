@@ -1,6 +1,29 @@
 package state
 
+import "slices"
+
 // PutRawForTest puts a row as it is stored.
 func PutRawForTest(tx *Tx, r RawRow) error {
 	return tx.put(&record{table: r.Table, key: r.Key, ranges: r.Ranges, value: r.Value}, "", "", nil)
+}
+
+// FlushForTest writes the whole buffer to disk, unless a checkpoint prevents it.
+func (s *Store) FlushForTest() {
+	s.waitForFlush()
+	s.historyMu.Lock()
+	f := &s.flusher
+	limit := f.limit
+	f.limit, f.retryAt = 1, 0
+	s.startFlush()
+	f.limit = limit
+	s.historyMu.Unlock()
+	s.waitForFlush()
+}
+
+// WaitForFlushForTest waits until no flush runs.
+func (s *Store) WaitForFlushForTest() { s.waitForFlush() }
+
+// WalkForTest returns the keys of a range from a key on, or back from it.
+func WalkForTest(v *View, table, rng, from string, back bool) []string {
+	return slices.Collect(v.pub.walk(table, rng, from, back))
 }

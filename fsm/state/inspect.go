@@ -49,7 +49,7 @@ func Inspect(r io.Reader, each func(RawRow) error) (*SnapshotContents, error) {
 		}
 		return each(rec.raw())
 	}}
-	err := l.read(whole)
+	err := l.read(whole, snapMagic, l.record)
 	at := *size
 	if _, rest := io.Copy(io.Discard, whole); err == nil {
 		err = rest

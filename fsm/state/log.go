@@ -71,7 +71,10 @@ func (b *Batch) appendLog(n *LogAppend) error {
 	var buf [2 * binary.MaxVarintLen64]byte
 	stamp := binary.AppendVarint(binary.AppendUvarint(buf[:0], b.next.index), b.next.time)
 	size := len(stamp) + len(n.Data)
-	old := b.row(tableLog, n.Log)
+	old, err := b.row(tableLog, n.Log)
+	if err != nil {
+		return err
+	}
 	rec := &record{table: tableLog, ranges: []string{openRange}, value: binary.BigEndian.AppendUint64([]byte{logOpen}, 0), version: Version{Index: b.next.index}}
 	if old == nil {
 		rec.key = strings.Clone(n.Log)

@@ -1,4 +1,4 @@
-// Package state keeps Muster's rows in memory. It provides consistent views, optimistic transactions and their
+// Package state keeps Muster's rows, in memory and on disk. It provides consistent views, optimistic transactions and their
 // verification, and watches for changes of what was read.
 //
 // It does not know what rows mean: that is defined in fsm/model and fsm/rules/orchestrate. See DESIGN.md.

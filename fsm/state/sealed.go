@@ -227,9 +227,13 @@ func unseal(r Reader, rec *record) ([]byte, error) {
 	return k.(*seal.DataKey).Open(rec.value, seal.Place{Table: rec.table, Key: rec.key})
 }
 
-// unreadable returns the error for a stored row that cannot be read: model.Unavailable while this node lacks a key,
-// else model.Internal.
+// unreadable returns the error for a stored row that cannot be read: model.Unavailable while this node lacks a key
+// or its disk has failed, else model.Internal.
 func unreadable(err error) error {
+	if errors.Is(err, ErrStorage) {
+		return &model.Error{Code: model.Unavailable, Err: err, RetryAfter: time.Second,
+			Messages: []string{"this node cannot read the data on its disk and stops: ask another node"}}
+	}
 	var missing *seal.MissingKeyError
 	if errors.As(err, &missing) {
 		return &model.Error{Code: model.Unavailable, Err: err, RetryAfter: time.Second,

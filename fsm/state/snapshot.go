@@ -3,6 +3,7 @@ package state
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -14,7 +15,6 @@ import (
 	"strings"
 	"time"
 
-	iradix "github.com/hashicorp/go-immutable-radix/v2"
 	"github.com/klauspost/compress/s2"
 )
 
@@ -33,7 +33,7 @@ const (
 	tagGeneration byte = 4 // of the change history; its changes and commits follow
 	tagChanges    byte = 5
 	tagCommits    byte = 6
-	tagEnd        byte = 255
+	tagEnd        byte = 255 // those in between occur in checkpoints
 
 	snapBatch  = 64 << 10 // approximate size of a record of events, changes or commits
 	snapRecord = 8 << 20  // maximum size of a record
@@ -81,26 +81,35 @@ func (sn *Snapshot) Info() SnapshotInfo {
 
 // Write writes the snapshot to w. It pauses while the node applies log entries, so that commits get the processor.
 func (sn *Snapshot) Write(w io.Writer) error {
-	sum := crc32.New(castagnoli)
-	both := io.MultiWriter(w, sum)
-	if _, err := io.WriteString(both, snapMagic); err != nil {
-		return fmt.Errorf("write snapshot: %w", err)
-	}
-	z := s2.NewWriter(both, s2.WriterBlockSize(snapBlock), s2.WriterConcurrency(2))
-	err := errors.Join(sn.write(&recordWriter{w: z}), z.Close())
-	if err == nil {
-		_, err = both.Write([]byte{sumChunk, crc32.Size, 0, 0})
-	}
-	if err == nil {
-		_, err = w.Write(sum.Sum(nil))
-	}
+	err := writeRecords(w, snapMagic, func(out *recordWriter) error {
+		sn.writeMeta(out)
+		return sn.writeRest(out, func(row func(*record) error) error { return sn.pub.each("", row) })
+	})
 	if err != nil {
 		return fmt.Errorf("write snapshot: %w", err)
 	}
 	return nil
 }
 
-func (sn *Snapshot) write(out *recordWriter) error {
+// writeRecords writes a magic string, the compressed records of f, and the checksum.
+func writeRecords(w io.Writer, magic string, f func(*recordWriter) error) error {
+	sum := crc32.New(castagnoli)
+	both := io.MultiWriter(w, sum)
+	if _, err := io.WriteString(both, magic); err != nil {
+		return err
+	}
+	z := s2.NewWriter(both, s2.WriterBlockSize(snapBlock), s2.WriterConcurrency(2))
+	err := errors.Join(f(&recordWriter{w: z}), z.Close())
+	if err == nil {
+		_, err = both.Write([]byte{sumChunk, crc32.Size, 0, 0})
+	}
+	if err == nil {
+		_, err = w.Write(sum.Sum(nil))
+	}
+	return err
+}
+
+func (sn *Snapshot) writeMeta(out *recordWriter) {
 	r := &sn.pub.ring
 	b := encodeSchema(sn.pub.schema, sn.Info().SchemaVersion)
 	for _, v := range []uint64{sn.pub.index, sn.pub.term, sn.pub.epoch, uint64(sn.pub.time), uint64(sn.history.window),
@@ -108,11 +117,16 @@ func (sn *Snapshot) write(out *recordWriter) error {
 		b = binary.AppendUvarint(b, v)
 	}
 	out.record(tagMeta, b)
-	for i := range r.list {
-		out.append(tagEvents, r.list[i].encode)
+}
+
+// writeRest writes the events, the rows that each passes to its argument, the change history and the end.
+func (sn *Snapshot) writeRest(out *recordWriter, each func(func(*record) error) error) error {
+	for i := range sn.pub.ring.list {
+		out.append(tagEvents, sn.pub.ring.list[i].encode)
 	}
+	var b []byte
 	rows, pace := uint64(0), pacer{st: sn.st, index: sn.st.AppliedIndex(), began: time.Now()}
-	err := sn.pub.each("", func(rec *record) error {
+	err := each(func(rec *record) error {
 		b = rec.encode(b[:0])
 		out.record(tagRow, b)
 		rows++
@@ -204,75 +218,6 @@ func (e *Event) encode(b []byte) []byte {
 	return appendText(appendText(appendText(b, e.Actor), e.Note), e.Path)
 }
 
-// Restore replaces the whole state by that of a snapshot and wakes all watchers. If it fails, the state is unchanged.
-// Only the goroutine that applies the log may call it. The error for a damaged snapshot wraps ErrDecode; that for an
-// unknown schema is a *SchemaError.
-func (s *Store) Restore(r io.Reader) error {
-	rows, members, stored := iradix.New[*record]().Txn(), newMemberLoader(), map[string]int64{}
-	l := &loader{maxSchema: s.maxSchema, row: func(rec *record) error {
-		rows.Insert(treeKey(nil, rec.table, rec.key), rec)
-		members.add(rec)
-		if org := s.ownerOf(rec); org != "" {
-			stored[org] += rec.size()
-		}
-		return nil
-	}}
-	err := l.read(r)
-	next := &published{index: l.info.Index, term: l.info.Term, epoch: l.info.Epoch, time: l.info.Time.UnixNano(), schema: l.info.Schema,
-		ring: l.ring, restores: s.pub.Load().restores + 1, rows: rows.CommitOnly(), members: members.end()}
-	if err != nil {
-		return fmt.Errorf("restore: %w", err)
-	}
-	s.historyMu.Lock()
-	s.history = l.history
-	s.usage.replace(stored)
-	s.publish(next)
-	s.historyMu.Unlock()
-	s.watchers.wakeAll()
-	return nil
-}
-
-// memberLoader builds the tree of range members in its own goroutine, as this is half of the work of a restore. It
-// inserts the keys in sorted batches, because the members of a range share nodes of the tree.
-type memberLoader struct {
-	batch   []*record
-	batches chan []*record
-	done    chan *iradix.Tree[string]
-}
-
-func newMemberLoader() *memberLoader {
-	m := &memberLoader{batches: make(chan []*record, 4), done: make(chan *iradix.Tree[string], 1)}
-	go func() {
-		txn := iradix.New[string]().Txn()
-		for batch := range m.batches {
-			members := map[string]string{}
-			for _, rec := range batch {
-				for _, rng := range rec.ranges {
-					members[string(treeKey(nil, rec.table, rng, rec.key))] = rec.key
-				}
-			}
-			for _, k := range slices.Sorted(maps.Keys(members)) {
-				txn.Insert([]byte(k), members[k])
-			}
-		}
-		m.done <- txn.CommitOnly()
-	}()
-	return m
-}
-
-func (m *memberLoader) add(rec *record) {
-	if m.batch = append(m.batch, rec); len(m.batch) == 16<<10 {
-		m.batches <- m.batch
-		m.batch = nil
-	}
-}
-
-func (m *memberLoader) end() *iradix.Tree[string] {
-	m.batches <- m.batch
-	close(m.batches)
-	return <-m.done
-}
-
 // loader reads a snapshot.
 type loader struct {
 	maxSchema uint32              // the latest known schema
@@ -284,14 +229,15 @@ type loader struct {
 	last      *record // the last row that was read completely
 }
 
-func (l *loader) read(r io.Reader) error {
-	magic := make([]byte, len(snapMagic))
+// read verifies a stream with the given magic string, and calls record with all its records but the last.
+func (l *loader) read(r io.Reader, want string, record func(tag byte, payload []byte) error) error {
+	magic := make([]byte, len(want))
 	if n, err := io.ReadFull(r, magic); errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return fmt.Errorf("%w a snapshot: it ends after %d bytes", ErrDecode, n)
 	} else if err != nil {
 		return fmt.Errorf("read snapshot: %w", err)
 	}
-	if string(magic) != snapMagic {
+	if string(magic) != want {
 		return fmt.Errorf("%w: this is no snapshot of Muster, or one of an unknown format", ErrDecode)
 	}
 	sum, good := crc32.New(castagnoli), false
@@ -317,7 +263,7 @@ func (l *loader) read(r io.Reader) error {
 			}
 			return nil
 		}
-		if err := l.record(tag, payload); err != nil {
+		if err := record(tag, payload); err != nil {
 			return err
 		}
 	}
@@ -358,6 +304,9 @@ func (l *loader) record(tag byte, payload []byte) error {
 		rec, err := decodeRecord(payload)
 		if err != nil {
 			return err
+		}
+		if l.last != nil && cmp.Or(strings.Compare(l.last.table, rec.table), strings.Compare(l.last.key, rec.key)) >= 0 {
+			return fmt.Errorf("%w a snapshot: its rows are out of order", ErrDecode)
 		}
 		l.info.Rows++
 		l.last = rec

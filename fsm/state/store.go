@@ -1,8 +1,12 @@
 package state
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"log/slog"
+	"os"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -34,10 +38,23 @@ type Options struct {
 	EventBytes int
 	// Keys are the cluster's keys. If nil, rows of sealed tables can be neither written nor read.
 	Keys *seal.Keyring
+
+	// Dir is the directory for the rows of tables with TableOptions.OnDisk. If it is empty, they stay in memory. It holds
+	// nothing that outlives the store: NewStore and Close delete it, and only checkpoints are durable.
+	Dir string
+	// Engine is needed with Dir, and to load a checkpoint of a store that had one.
+	Engine Engine
+	// BufferBytes is the memory of rows at which they are written to disk. Zero means DefaultBufferBytes.
+	BufferBytes int
+	// Log gets the failures of the disk that the store survives. Nil discards them.
+	Log *slog.Logger
+	// Fatal is called once, from any goroutine, when rows on disk cannot be read or new ones no longer fit into memory.
+	// The error wraps ErrStorage. Fatal must stop the node without waiting for that, and must not use the store.
+	Fatal func(error)
 }
 
-// Store holds the rows, and what is needed to verify commits. Its methods are safe for concurrent use, except Batch and
-// Restore, which belong to the goroutine that applies the log.
+// Store holds the rows, and what is needed to verify commits. Its methods are safe for concurrent use, except Batch,
+// Restore and Load, which belong to the goroutine that applies the log.
 type Store struct {
 	pub      atomic.Pointer[published]
 	watchers watchers
@@ -52,11 +69,16 @@ type Store struct {
 	maxSchema  uint32
 	eventBytes int
 
-	historyMu sync.RWMutex // held for writing while a batch is open
+	layout    layout // nil without a directory
+	databases *databases
+	decoded   *sync.Map // decodedKey -> weak pointer: see DecodedContent
+
+	historyMu sync.RWMutex // held for writing while a batch is open, and to replace pub
 	history   *history
+	flusher   flusher
 }
 
-// NewStore returns an empty store.
+// NewStore returns an empty store. Close it if it has an Engine.
 func NewStore(o Options) (*Store, error) {
 	if o.Window <= 0 {
 		o.Window = DefaultWindow
@@ -75,13 +97,33 @@ func NewStore(o Options) (*Store, error) {
 	if err != nil {
 		return nil, fmt.Errorf("create the decoder of contents: %w", err)
 	}
-	s := &Store{history: newHistory(o.Window, 0), enc: enc, dec: dec, usage: storageUsage{byOrg: map[string]int64{}}, tables: o.Tables, version: o.Version, maxSchema: o.MaxSchema, eventBytes: o.EventBytes, keys: keyCache{ring: o.Keys}}
+	s := &Store{history: newHistory(o.Window, 0), enc: enc, dec: dec, decoded: &sync.Map{}, usage: storageUsage{byOrg: map[string]int64{}}, tables: o.Tables, version: o.Version, maxSchema: o.MaxSchema, eventBytes: o.EventBytes, keys: keyCache{ring: o.Keys}}
 	if s.tables == nil {
 		s.tables = &Tables{}
 	}
-	s.pub.Store(&published{schema: firstSchema, ring: ring{limit: o.EventBytes},
+	if err := s.useDisk(o); err != nil {
+		return nil, err
+	}
+	s.pub.Store(&published{layout: s.layout, schema: firstSchema, ring: ring{limit: o.EventBytes},
 		rows: iradix.New[*record](), members: iradix.New[string](), next: make(chan struct{})})
 	return s, nil
+}
+
+// useDisk prepares the directory, if there is one. The first flush creates it, so a small store has no files.
+func (s *Store) useDisk(o Options) error {
+	s.databases = &databases{engine: o.Engine, dir: o.Dir, log: cmp.Or(o.Log, slog.New(slog.DiscardHandler)), fatal: o.Fatal}
+	s.flusher.limit = int64(cmp.Or(o.BufferBytes, DefaultBufferBytes))
+	if o.Dir == "" {
+		return nil
+	}
+	if o.Engine == nil {
+		return errors.New("a store with a directory needs an engine")
+	}
+	s.layout = s.tables.layout()
+	if err := os.RemoveAll(o.Dir); err != nil {
+		return fmt.Errorf("%w: %w", ErrStorage, err)
+	}
+	return nil
 }
 
 // MaxSchema returns the latest schema that this node supports.

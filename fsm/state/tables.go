@@ -37,6 +37,10 @@ type TableOptions[T any] struct {
 	// and must read nothing but contents.
 	Store func(tx *Tx, row *T) (*T, error)
 	Load  func(r Reader, row *T) error
+	// OnDisk moves the rows out of memory, which suits tables that grow with time. Readers notice nothing but the speed.
+	OnDisk bool
+	// Open are prefixes of the names of ranges that hold open work. A row stays in memory while it is in such a range.
+	Open []string
 }
 
 // Audit says what audit records contain about a changed row.
@@ -67,11 +71,14 @@ type TableDef struct {
 	load      func(r Reader, row any) error
 	audit     Audit
 	masked    []string
+	onDisk    bool
+	open      []string
 }
 
 // Define defines the table of T's rows. Its name is that of T's Table method.
 func Define[T any, P rowPtr[T]](o TableOptions[T]) TableDef {
-	d := TableDef{name: P(nil).Table(), row: reflect.TypeFor[*T](), secret: o.Secret, unmetered: o.Unmetered, fields: jsonFields(new(T)), audit: o.Audit, masked: o.Masked, kind: o.Kind}
+	d := TableDef{name: P(nil).Table(), row: reflect.TypeFor[*T](), secret: o.Secret, unmetered: o.Unmetered, fields: jsonFields(new(T)), audit: o.Audit, masked: o.Masked, kind: o.Kind,
+		onDisk: o.OnDisk, open: o.Open}
 	d.read = func(r Reader, rec *record) Row { return P(shared[T](r, rec)) }
 	if o.Validate != nil {
 		d.check = func(row any) error { return o.Validate(row.(*T)) }

@@ -1,8 +1,13 @@
 package state
 
 import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"iter"
 	"math"
 	"slices"
+	"strings"
 
 	iradix "github.com/hashicorp/go-immutable-radix/v2"
 )
@@ -17,9 +22,13 @@ type published struct {
 	// schema is the cluster's schema, ring holds the latest events.
 	schema  uint32
 	ring    ring
-	rows    *iradix.Tree[*record] // by table and key
-	members *iradix.Tree[string]  // keys of rows, by table, range and key
+	rows    *iradix.Tree[*record] // by table and key; nil is a tombstone
+	members *iradix.Tree[string]  // keys of rows, by table, range and key; "" is a tombstone
 	next    chan struct{}         // closed when a newer state is published
+	// What the trees do not have is read from disk, if the layout puts it there.
+	layout   layout
+	disk     *diskView
+	buffered int64 // size of the write buffer: see flush.go
 }
 
 // treeKey appends names, separated by sep, to b as a key of a tree.
@@ -33,14 +42,26 @@ func treeKey(b []byte, names ...string) []byte {
 	return b
 }
 
+// row returns a row, or nil. Like all reads of a published state that return no error, it panics with corrupt if the
+// disk fails: a row that cannot be read must never be taken for absent.
 func (p *published) row(table, key string) *record {
 	var buf [128]byte
-	rec, _ := p.rows.Get(treeKey(buf[:0], table, key))
+	rec, ok := p.rows.Get(treeKey(buf[:0], table, key))
+	if ok || p.disk == nil || !p.layout.hasTable(table) {
+		return rec
+	}
+	rec, err := p.disk.row(table, key)
+	if err != nil {
+		panic(corrupt{err})
+	}
 	return rec
 }
 
 // keys returns the sorted keys of the rows in a range, at most max of them.
 func (p *published) keys(table, rng string, max int) []string {
+	if p.layout.hasRange(table, rng) {
+		return p.mergedKeys(table, rng, max)
+	}
 	var buf [128]byte
 	it := p.members.Root().Iterator()
 	it.SeekPrefix(treeKey(buf[:0], table, rng, ""))
@@ -49,6 +70,38 @@ func (p *published) keys(table, rng string, max int) []string {
 		out = append(out, key)
 	}
 	return out
+}
+
+// mergedKeys is keys for a range that may have tombstones and members on disk.
+func (p *published) mergedKeys(table, rng string, max int) (out []string) {
+	for key := range p.walk(table, rng, "", false) {
+		if len(out) >= max {
+			break
+		}
+		out = append(out, key)
+	}
+	return out
+}
+
+// walk yields the keys of the rows in a range, ascending from the first that is not before from. If back is true, it
+// yields those before from, descending; an empty from is then the end of the range.
+func (p *published) walk(table, rng, from string, back bool) iter.Seq[string] {
+	return func(yield func(string) bool) {
+		prefix := treeKey(nil, table, rng, "")
+		s, disk := prefixSpan(prefix), p.disk
+		if s.back = back; !back {
+			s.lower = treeKey(nil, table, rng, from)
+		} else if from != "" {
+			s.upper = treeKey(nil, table, rng, from)
+		}
+		if !p.layout.hasRange(table, rng) {
+			disk = nil
+		}
+		c := newCursor(disk, diskMember, s, func(key, _ []byte) (string, error) { return string(key[len(prefix):]), nil })
+		if err := merged(entries(p.members, s), c, yield); err != nil {
+			panic(corrupt{fmt.Errorf("range %s %q: %w", table, rng, err)})
+		}
+	}
 }
 
 // list returns the rows in a range, sorted by key.
@@ -61,39 +114,99 @@ func (p *published) list(table, rng string) []*record {
 	return out
 }
 
-// each calls f with every row of the tables whose name begins with prefix, sorted by table and key, until f returns an
-// error.
-func (p *published) each(prefix string, f func(*record) error) error {
-	it := p.rows.Root().Iterator()
-	it.SeekPrefix([]byte(prefix))
-	for _, rec, ok := it.Next(); ok; _, rec, ok = it.Next() {
-		if err := f(rec); err != nil {
+// each calls f with every row whose key in the tree begins with prefix, sorted by table and key, until f or the disk
+// returns an error.
+func (p *published) each(prefix string, f func(*record) error) (err error) {
+	s, disk := prefixSpan([]byte(prefix)), p.disk
+	if table, _, one := strings.Cut(prefix, sep); one && !p.layout.hasTable(table) {
+		disk = nil
+	}
+	failed := merged(entries(p.rows, s), newCursor(disk, diskRow, s, decodeDiskRow), func(rec *record) bool {
+		err = f(rec)
+		return err == nil
+	})
+	return cmp.Or(failed, err)
+}
+
+// entries yields the entries of a tree in a span, including tombstones.
+func entries[T comparable](tree *iradix.Tree[T], s span) iter.Seq[entry[T]] {
+	return func(yield func(entry[T]) bool) {
+		var next func() ([]byte, T, bool)
+		if s.back {
+			it := tree.Root().ReverseIterator()
+			it.SeekReverseLowerBound(s.upper)
+			next = it.Previous
+		} else {
+			it := tree.Root().Iterator()
+			if next = it.Next; len(s.lower) > 0 {
+				it.SeekLowerBound(s.lower)
+			}
+		}
+		for key, value, ok := next(); ok; key, value, ok = next() {
+			if s.back && bytes.Equal(key, s.upper) {
+				continue
+			}
+			if bytes.Compare(key, s.lower) < 0 || s.upper != nil && bytes.Compare(key, s.upper) >= 0 || !yield(entry[T]{key, value}) {
+				return
+			}
+		}
+	}
+}
+
+// merged calls f with the values in memory and on disk in their order, until f returns false.
+func merged[T comparable](memory iter.Seq[entry[T]], disk *cursor[T], f func(T) bool) error {
+	for e := range memory {
+		if more, err := disk.merge(e, f); !more {
 			return err
 		}
 	}
-	return nil
+	_, err := disk.merge(entry[T]{}, f)
+	return err
+}
+
+// without returns a tree without those of the given entries that it has unchanged.
+func without[T comparable](tree *iradix.Tree[T], some []entry[T]) *iradix.Tree[T] {
+	txn := tree.Txn()
+	for _, e := range some {
+		if value, ok := txn.Get(e.key); ok && value == e.value {
+			txn.Delete(e.key)
+		}
+	}
+	return txn.CommitOnly()
 }
 
 // trees changes rows, and the ranges that they are in, on a copy of a published state.
 type trees struct {
 	rows    *iradix.Txn[*record]
 	members *iradix.Txn[string]
+	layout  layout
 }
 
-func (p *published) change() trees { return trees{p.rows.Txn(), p.members.Txn()} }
+func (p *published) change() trees { return trees{p.rows.Txn(), p.members.Txn(), p.layout} }
 
-// replace replaces old by rec. If old is nil, rec is a new row. If rec is nil, old is deleted.
-func (t trees) replace(old, rec *record) {
+// replace replaces old by rec. If old is nil, rec is a new row. If rec is nil, old is deleted. What may be on disk, or on
+// its way there, leaves a tombstone. replace returns by how much the write buffer grows. A deletion counts like the
+// deleted row, so that the disk is freed soon.
+func (t trees) replace(old, rec *record) (buffered int64) {
 	if old != nil {
 		for _, rng := range old.ranges {
-			if !rec.in(rng) {
+			switch {
+			case rec.in(rng):
+			case t.layout.hasRange(old.table, rng):
+				t.members.Insert(treeKey(nil, old.table, rng, old.key), "")
+				buffered += entryCost
+			default:
 				t.members.Delete(treeKey(nil, old.table, rng, old.key))
 			}
 		}
 	}
 	if rec == nil {
+		if t.layout.hasTable(old.table) {
+			t.rows.Insert(treeKey(nil, old.table, old.key), nil)
+			return buffered + entryCost + old.size()
+		}
 		t.rows.Delete(treeKey(nil, old.table, old.key))
-		return
+		return 0
 	}
 	for _, rng := range rec.ranges {
 		if !old.in(rng) {
@@ -101,6 +214,10 @@ func (t trees) replace(old, rec *record) {
 		}
 	}
 	t.rows.Insert(treeKey(nil, rec.table, rec.key), rec)
+	if t.layout.hasRow(rec) {
+		buffered += rec.cost()
+	}
+	return buffered
 }
 
 // in reports whether a row is in a range. A nil row is in none.

@@ -2,6 +2,7 @@ package state
 
 import (
 	"bytes"
+	"maps"
 	"strings"
 	"sync"
 
@@ -10,8 +11,8 @@ import (
 
 // The state machine counts the bytes that each organization stores: keys and values of its rows and contents, as they
 // are stored. A row belongs to the organization whose key encrypts it, or else to that of its first orgId field. Logs
-// have their own limits and do not count. The counts are derived from the rows: log entries and snapshots do not
-// contain them, and the verification of commits does not use them.
+// have their own limits and do not count. The counts are derived from the rows: checkpoints contain them, but log
+// entries and snapshots do not, and the verification of commits does not use them.
 
 // storageUsage holds the stored bytes of each organization.
 type storageUsage struct {
@@ -37,6 +38,12 @@ func (s *storageUsage) add(grown map[string]int64) {
 	}
 }
 
+func (s *storageUsage) clone() map[string]int64 {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return maps.Clone(s.byOrg)
+}
+
 // replace sets the counts of a restored state.
 func (s *storageUsage) replace(of map[string]int64) {
 	s.mu.Lock()
@@ -48,12 +55,15 @@ func (s *storageUsage) replace(of map[string]int64) {
 // StoredBytes.
 func CountStoredBytes(v *View) map[string]int64 {
 	out := map[string]int64{}
-	_ = v.pub.each("", func(rec *record) error {
+	err := v.pub.each("", func(rec *record) error {
 		if org := v.st.ownerOf(rec); org != "" {
 			out[org] += rec.size()
 		}
 		return nil
 	})
+	if err != nil {
+		panic(corrupt{err})
+	}
 	return out
 }
 

@@ -47,11 +47,12 @@ func tables() []state.TableDef {
 
 		// The inventory produces no events: one run changes the documents of thousands of hosts.
 		internal(sealed, state.TableOptions[model.DocumentRow]{Sealed: func(_ state.Reader, d *model.DocumentRow) string { return d.OrgID }}),
-		internal(sealed, state.TableOptions[model.DocumentHistory]{Sealed: func(_ state.Reader, h *model.DocumentHistory) string { return h.OrgID }}),
+		internal(sealed, onDisk(state.TableOptions[model.DocumentHistory]{Sealed: func(_ state.Reader, h *model.DocumentHistory) string { return h.OrgID }})),
 		internal(sealed, state.TableOptions[model.FactsRow]{Sealed: func(_ state.Reader, f *model.FactsRow) string { return f.OrgID }}),
 		internal(sealed, state.TableOptions[model.HypervisorRow]{Sealed: func(_ state.Reader, h *model.HypervisorRow) string { return h.OrgID }}),
-		internal(sealed, state.TableOptions[model.RunAnswers]{Sealed: func(_ state.Reader, a *model.RunAnswers) string { return a.OrgID }}),
+		internal(sealed, onDisk(state.TableOptions[model.RunAnswers]{Sealed: func(_ state.Reader, a *model.RunAnswers) string { return a.OrgID }})),
 		define(sealed, state.TableOptions[model.RunRow]{
+			OnDisk: true, Open: []string{model.OpenRuns},
 			Audit: state.AuditContent, Masked: []string{"selector", "hosts", "answered", "failed"},
 			Sealed: func(_ state.Reader, r *model.RunRow) string { return r.OrgID },
 		}),
@@ -65,16 +66,16 @@ func tables() []state.TableDef {
 		define(hashed, state.TableOptions[model.FileLinkRow]{}),
 
 		// Internal tables.
-		internal(sealed, state.TableOptions[model.Change]{Event: changeEvent, Sealed: func(_ state.Reader, c *model.Change) string { return c.OrgID }}),
+		internal(sealed, onDisk(state.TableOptions[model.Change]{Event: changeEvent, Sealed: func(_ state.Reader, c *model.Change) string { return c.OrgID }}, model.OpenChanges)),
 		internal(inClear, state.TableOptions[model.Presence]{Event: presenceEvent}),
 		internal(sealed, state.TableOptions[model.OrgKey]{Sealed: func(_ state.Reader, k *model.OrgKey) string { return k.OrgID }}),
 		internal(sealed, state.TableOptions[model.DeferredPlan]{Sealed: func(_ state.Reader, p *model.DeferredPlan) string { return p.OrgID }}),
-		internal(sealed, state.TableOptions[model.RolloutRow]{Event: rolloutEvent, Sealed: func(_ state.Reader, r *model.RolloutRow) string { return r.OrgID }}),
-		internal(sealed, state.TableOptions[model.RolloutHostRow]{Sealed: func(_ state.Reader, h *model.RolloutHostRow) string { return h.OrgID }}),
-		internal(sealed, state.TableOptions[model.ExecutionRow]{Sealed: func(_ state.Reader, e *model.ExecutionRow) string { return e.OrgID }}),
+		internal(sealed, onDisk(state.TableOptions[model.RolloutRow]{Event: rolloutEvent, Sealed: func(_ state.Reader, r *model.RolloutRow) string { return r.OrgID }}, model.ActiveRollouts)),
+		internal(sealed, onDisk(state.TableOptions[model.RolloutHostRow]{Sealed: func(_ state.Reader, h *model.RolloutHostRow) string { return h.OrgID }}, model.OpenRolloutHosts)),
+		internal(sealed, onDisk(state.TableOptions[model.ExecutionRow]{Sealed: func(_ state.Reader, e *model.ExecutionRow) string { return e.OrgID }}, model.OpenExecutions)),
 		internal(sealed, state.TableOptions[model.AppliedRow]{Sealed: func(_ state.Reader, a *model.AppliedRow) string { return a.OrgID }}),
-		internal(sealed, state.TableOptions[model.MachineTimeline]{Sealed: func(_ state.Reader, t *model.MachineTimeline) string { return t.OrgID }}),
-		internal(sealed, state.TableOptions[model.HostSessionRow]{Sealed: func(_ state.Reader, s *model.HostSessionRow) string { return s.OrgID }}),
+		internal(sealed, onDisk(state.TableOptions[model.MachineTimeline]{Sealed: func(_ state.Reader, t *model.MachineTimeline) string { return t.OrgID }})),
+		internal(sealed, onDisk(state.TableOptions[model.HostSessionRow]{Sealed: func(_ state.Reader, s *model.HostSessionRow) string { return s.OrgID }}, model.UnclosedHostSessions, model.OpenSessionsOfHost(""))),
 		internal(sealed, state.TableOptions[model.LoginKeys]{}),
 		internal(hashed, state.TableOptions[model.RegistrationRow]{}),
 		internal(inClear, state.TableOptions[model.LastUseRow]{}),
@@ -82,8 +83,8 @@ func tables() []state.TableDef {
 		internal(inClear, state.TableOptions[model.AlertMark]{}),
 		internal(inClear, state.TableOptions[model.UnlistedDrift]{}),
 		internal(inClear, state.TableOptions[model.ChangeCounter]{}),
-		internal(inClear, state.TableOptions[model.Order]{}),
-		internal(inClear, state.TableOptions[model.RequestRow]{}),
+		internal(inClear, onDisk(state.TableOptions[model.Order]{}, model.OpenOrders)),
+		internal(inClear, onDisk(state.TableOptions[model.RequestRow]{})),
 		internal(inClear, state.TableOptions[model.RequestMark]{}),
 		internal(inClear, state.TableOptions[model.DeferredCounter]{}),
 		internal(inClear, state.TableOptions[model.SiteRow]{}),
@@ -93,7 +94,7 @@ func tables() []state.TableDef {
 		internal(inClear, state.TableOptions[model.WebhookHealth]{}),
 		internal(sealed, state.TableOptions[model.MailRow]{}),
 		internal(inClear, state.TableOptions[model.EventMark]{}),
-		internal(inClear, state.TableOptions[model.UsageRow]{Unmetered: true}),
+		internal(inClear, onDisk(state.TableOptions[model.UsageRow]{Unmetered: true}, model.LatestUsage)),
 		internal(inClear, state.TableOptions[model.BusRow]{Event: busEvent}),
 	}
 }
@@ -197,6 +198,12 @@ func notApplied() state.TableDef {
 		return document.EventNote(r, n.HostID, model.SyncNotApplied, n.Message)
 	}
 	return state.Define(o)
+}
+
+// onDisk puts a table that grows with time on disk, except for the rows in ranges that begin with one of open.
+func onDisk[T any](o state.TableOptions[T], open ...string) state.TableOptions[T] {
+	o.OnDisk, o.Open = true, open
+	return o
 }
 
 // internal defines a table without audit records.

@@ -52,6 +52,11 @@ func NewOptions(t testing.TB, o state.Options) *DB {
 	if err != nil {
 		t.Fatalf("make a store: %v", err)
 	}
+	t.Cleanup(func() {
+		if err := st.Close(); err != nil {
+			t.Error(err)
+		}
+	})
 	db := &DB{st: st, clock: time.Now}
 	b := st.Batch()
 	db.index = 1

@@ -1,0 +1,229 @@
+package state
+
+import (
+	"bytes"
+	"fmt"
+	"math"
+	"runtime"
+	"slices"
+	"sync"
+
+	"github.com/hashicorp/golang-lru/v2/simplelru"
+)
+
+// A key on disk is one of these bytes, followed by the key of the same entry in its tree. The value of a member is
+// empty, that of a row is encoded as in a snapshot. The key that consists of diskMember alone has the number of writes.
+const (
+	diskMember byte = 'm'
+	diskRow    byte = 'r'
+)
+
+// diskView is an immutable state of the rows on disk.
+type diskView struct {
+	d        *database
+	snapshot DatabaseSnapshot
+	number   uint64 // unique within d
+	writes   uint64 // number of writes to the database, including those before its checkpoint
+}
+
+// read calls f, which reads the snapshot. Any error of f stops the node.
+func (v *diskView) read(f func() error) error {
+	defer runtime.KeepAlive(v) // its cleanup closes the snapshot
+	return v.d.use(func() error {
+		if err := f(); err != nil {
+			return v.d.all.fail(err)
+		}
+		return nil
+	})
+}
+
+// row returns a row, or nil if there is none.
+func (v *diskView) row(table, key string) (*record, error) {
+	name := rowName{table, key}
+	cached := v.d.cache.get(name)
+	if cached.view == v.number {
+		return cached.rec, nil
+	}
+	var rec *record
+	err := v.read(func() (err error) {
+		diskKey := treeKey([]byte{diskRow}, table, key)
+		if failed := v.snapshot.Get(diskKey, func(value []byte) { rec, err = decodeDiskRow(diskKey[1:], value) }); failed != nil {
+			return failed
+		}
+		return err
+	})
+	if err != nil {
+		return nil, fmt.Errorf("row %s %q: %w", table, key, err)
+	}
+	if rec == nil || table == tableChunks || table == tableLog { // these are large, and not decoded into objects
+		return rec, nil
+	}
+	if old := cached.rec; old != nil && old.version == rec.version && bytes.Equal(old.value, rec.value) && slices.Equal(old.ranges, rec.ranges) {
+		rec = old // it has the decoded object
+	}
+	v.d.cache.put(cachedRow{rec, v.number})
+	return rec, nil
+}
+
+func decodeDiskRow(key, value []byte) (*record, error) {
+	rec, err := decodeRecord(value)
+	if err == nil && string(key) != rec.table+sep+rec.key {
+		return nil, fmt.Errorf("the key %q has the row %s %q", key, rec.table, rec.key)
+	}
+	return rec, err
+}
+
+// entry is a key of a tree and its value. The zero value of T is a tombstone.
+type entry[T comparable] struct {
+	key   []byte
+	value T
+}
+
+// span selects the keys of a tree from lower to before upper.
+type span struct {
+	lower, upper []byte
+	back         bool // in descending order
+}
+
+// prefixSpan selects the keys that begin with a prefix.
+func prefixSpan(prefix []byte) span {
+	upper := bytes.Clone(prefix)
+	for len(upper) > 0 && upper[len(upper)-1] == math.MaxUint8 {
+		upper = upper[:len(upper)-1]
+	}
+	if len(upper) == 0 {
+		return span{lower: prefix}
+	}
+	upper[len(upper)-1]++
+	return span{lower: prefix, upper: upper}
+}
+
+// Limits of a page of a cursor. The first is small, as many readers want only a few keys.
+const (
+	firstPage = 32
+	maxPage   = 1024
+	pageBytes = 1 << 20
+)
+
+// cursor reads a span from disk in pages, so that a slow reader holds neither locks nor files.
+type cursor[T comparable] struct {
+	view   *diskView // nil at the end
+	span   span      // what has not been read, as keys on disk
+	decode func(key, value []byte) (T, error)
+	page   []entry[T]
+	size   int // of the next page
+}
+
+func newCursor[T comparable](v *diskView, kind byte, s span, decode func(key, value []byte) (T, error)) *cursor[T] {
+	c := &cursor[T]{view: v, decode: decode, size: firstPage}
+	c.span = span{lower: append([]byte{kind}, s.lower...), upper: append([]byte{kind}, s.upper...), back: s.back}
+	if s.upper == nil {
+		c.span.upper[0]++
+	}
+	return c
+}
+
+// fill reads the next page if the current one is empty.
+func (c *cursor[T]) fill() error {
+	v := c.view
+	if len(c.page) > 0 || v == nil || bytes.Compare(c.span.lower, c.span.upper) >= 0 {
+		return nil
+	}
+	var last []byte
+	size, more := 0, false
+	err := v.read(func() (err error) {
+		failed := v.snapshot.Scan(c.span.lower, c.span.upper, c.span.back, func(key, value []byte) bool {
+			last = bytes.Clone(key)
+			e := entry[T]{key: last[1:]}
+			e.value, err = c.decode(e.key, value)
+			c.page, size = append(c.page, e), size+len(value)
+			more = len(c.page) == c.size || size >= pageBytes
+			return err == nil && !more
+		})
+		if failed != nil {
+			return failed
+		}
+		return err
+	})
+	switch c.size = min(4*c.size, maxPage); {
+	case err != nil:
+		c.page = nil
+	case !more:
+		c.view = nil
+	case c.span.back:
+		c.span.upper = last
+	default:
+		c.span.lower = slices.Concat(last, []byte{0})
+	}
+	return err
+}
+
+// merge passes an entry of the memory to f, after the entries on disk that precede it. The entry hides the one with the
+// same key on disk. A nil key passes the rest of the disk. merge returns false as soon as f does.
+func (c *cursor[T]) merge(e entry[T], f func(T) bool) (bool, error) {
+	for {
+		if err := c.fill(); err != nil {
+			return false, err
+		}
+		if len(c.page) == 0 {
+			break
+		}
+		next, order := c.page[0], -1
+		if e.key != nil {
+			if order = bytes.Compare(next.key, e.key); c.span.back {
+				order = -order
+			}
+		}
+		if order > 0 {
+			break
+		}
+		if c.page = c.page[1:]; order == 0 {
+			break
+		}
+		if !f(next.value) {
+			return false, nil
+		}
+	}
+	var tombstone T
+	return e.value == tombstone || f(e.value), nil
+}
+
+// rowCacheBytes is the approximate memory of a rowCache.
+const rowCacheBytes = 24 << 20
+
+// rowCache holds the rows that were last read from disk, with their decoded objects.
+type rowCache struct {
+	mu    sync.Mutex
+	rows  *simplelru.LRU[rowName, cachedRow]
+	bytes int64
+}
+
+type cachedRow struct {
+	rec  *record
+	view uint64 // number of the last view that is known to have this row
+}
+
+func newRowCache() *rowCache {
+	c := &rowCache{}
+	c.rows, _ = simplelru.NewLRU(math.MaxInt, func(_ rowName, r cachedRow) { c.bytes -= r.rec.cost() }) // fails only for a size below 1
+	return c
+}
+
+// get returns a row, or the zero value.
+func (c *rowCache) get(name rowName) cachedRow {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	r, _ := c.rows.Get(name)
+	return r
+}
+
+func (c *rowCache) put(r cachedRow) {
+	name := rowName{r.rec.table, r.rec.key}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.rows.Remove(name)
+	c.rows.Add(name, r)
+	for c.bytes += r.rec.cost(); c.bytes > rowCacheBytes; {
+		c.rows.RemoveOldest()
+	}
+}

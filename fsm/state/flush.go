@@ -1,0 +1,242 @@
+package state
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"os"
+	"runtime"
+	"slices"
+
+	"sync/atomic"
+)
+
+// DefaultBufferBytes is the default of Options.BufferBytes.
+const DefaultBufferBytes = 32 << 20
+
+// The write buffer is the part of the trees that belongs on disk: rows, their entries in ranges, and tombstones. At
+// these multiples of Options.BufferBytes, a batch waits for the running flush, and a failed flush stops the node.
+const (
+	bufferWait = 2
+	bufferFail = 4
+)
+
+// flusher is the state of the flushes of a store. Store.historyMu guards it.
+type flusher struct {
+	limit   int64
+	running chan struct{} // closed when the flush ends; nil if none runs
+	retryAt int64         // size of the buffer at which a failed flush is repeated
+	closed  bool
+	holds   atomic.Int64 // checkpoints that have not linked their files yet
+}
+
+// Buffered returns the approximate memory of the rows that wait to be written to disk, in bytes.
+func (s *Store) Buffered() int64 { return s.pub.Load().buffered }
+
+// DiskBytes returns the size of the files with the rows on disk.
+func (s *Store) DiskBytes() (n int64) {
+	if v := s.pub.Load().disk; v != nil {
+		_ = v.d.use(func() error { n = v.d.db.Size(); return nil }) // 0 if it is closed
+	}
+	return n
+}
+
+// Close deletes the directory of the store. After it, views fail to read rows that were on disk. It may be called more
+// than once.
+func (s *Store) Close() error {
+	s.historyMu.Lock()
+	again := s.flusher.closed
+	s.flusher.closed = true
+	s.historyMu.Unlock()
+	s.waitForFlush()
+	err := s.databases.close()
+	if s.databases.dir != "" && !again {
+		err = errors.Join(err, os.RemoveAll(s.databases.dir))
+	}
+	if err != nil {
+		return fmt.Errorf("close the store: %w", err)
+	}
+	return nil
+}
+
+// startFlush starts a flush if the buffer is full. It returns whether the writer must wait for the flush. The caller
+// holds historyMu.
+//
+// A writer never waits for a checkpoint: raft may need the writer to make progress before it saves one.
+func (s *Store) startFlush() (wait bool) {
+	f, p := &s.flusher, s.pub.Load()
+	if f.running == nil && s.databases.dir != "" && !f.closed && p.buffered >= max(f.limit, f.retryAt) && f.holds.Load() == 0 {
+		f.running = make(chan struct{})
+		go s.flush(p)
+	}
+	return f.running != nil && p.buffered >= bufferWait*f.limit
+}
+
+func (s *Store) waitForFlush() {
+	s.historyMu.RLock()
+	running := s.flusher.running
+	s.historyMu.RUnlock()
+	if running != nil {
+		<-running
+	}
+}
+
+// flush writes the buffer of a state to disk, and removes from the current state what has not changed since. Restores
+// wait for it, so the current state descends from p.
+func (s *Store) flush(p *published) {
+	w, retryAt := p.writeBuffer(), int64(0)
+	disk, err := w.write(s.databases, p.disk)
+	if err == nil {
+		s.evict(w, disk)
+		s.amend(func(next *published) { next.buffered -= p.buffered })
+		if err := w.reclaim(disk, p.buffered); err != nil {
+			s.databases.log.Warn("deleted contents still use the disk", "error", err)
+		}
+	} else if retryAt = p.buffered + s.flusher.limit/4; p.buffered >= bufferFail*s.flusher.limit {
+		_ = s.databases.fail(err)
+	} else {
+		s.databases.log.Warn("rows could not be written to disk and stay in memory", "bytes", p.buffered, "error", err)
+	}
+	s.historyMu.Lock()
+	defer s.historyMu.Unlock()
+	close(s.flusher.running)
+	s.flusher.running, s.flusher.retryAt = nil, retryAt
+}
+
+// amend replaces the current state by one in which readers see the same.
+func (s *Store) amend(change func(next *published)) {
+	s.historyMu.Lock()
+	defer s.historyMu.Unlock()
+	next := *s.pub.Load()
+	change(&next)
+	s.pub.Store(&next)
+}
+
+// evictStep is the number of entries that are removed from a tree while batches wait: about a millisecond of work.
+const evictStep = 512
+
+// evict makes disk the state below the trees, and removes the entries from them that it has too.
+func (s *Store) evict(w *writes, disk *diskView) {
+	s.amend(func(next *published) { next.disk = disk })
+	for some := range slices.Chunk(w.members, evictStep) {
+		s.amend(func(next *published) { next.members = without(next.members, some) })
+	}
+	for some := range slices.Chunk(w.rows, evictStep) {
+		s.amend(func(next *published) { next.rows = without(next.rows, some) })
+	}
+}
+
+// writes are entries of the trees that go to disk together, sorted by key.
+type writes struct {
+	members []entry[string]
+	rows    []entry[*record]
+}
+
+// writeBuffer returns the write buffer.
+func (p *published) writeBuffer() *writes {
+	w := &writes{}
+	for _, table := range p.layout.tables() {
+		all := prefixSpan([]byte(table + sep))
+		for e := range entries(p.members, all) {
+			if e.value != "" {
+				if rec, _ := p.rows.Get(treeKey(nil, table, e.value)); rec != nil && !p.layout.hasRow(rec) {
+					continue
+				}
+			}
+			w.members = append(w.members, e)
+		}
+		for e := range entries(p.rows, all) {
+			if e.value == nil || p.layout.hasRow(e.value) {
+				w.rows = append(w.rows, e)
+			}
+		}
+	}
+	return w
+}
+
+// add adds a row with its entries in ranges. Rows must be added in order, and sortMembers called after the last.
+func (w *writes) add(rec *record) {
+	w.rows = append(w.rows, entry[*record]{treeKey(nil, rec.table, rec.key), rec})
+	for _, rng := range rec.ranges {
+		w.members = append(w.members, entry[string]{treeKey(nil, rec.table, rng, rec.key), rec.key})
+	}
+}
+
+func (w *writes) sortMembers() {
+	slices.SortFunc(w.members, func(a, b entry[string]) int { return bytes.Compare(a.key, b.key) })
+}
+
+// write writes to the database of a view, or to a new one if the view is nil, and returns the new state.
+func (w *writes) write(all *databases, to *diskView) (next *diskView, err error) {
+	created := to == nil
+	if created {
+		if to, err = all.create(nil); err != nil {
+			return nil, err
+		}
+	}
+	defer runtime.KeepAlive(to) // without a view, the database closes itself
+	entries := func(yield func(key, value []byte) bool) {
+		if yield([]byte{diskMember}, binary.AppendUvarint(nil, to.writes+1)) {
+			w.onDisk(yield)
+		}
+	}
+	err = to.d.use(func() error {
+		if err := to.d.db.Write(entries); err != nil {
+			return fmt.Errorf("%w: %w", ErrStorage, err)
+		}
+		next = to.d.view()
+		next.writes = to.writes + 1
+		return nil
+	})
+	if err != nil && created {
+		err = errors.Join(err, to.d.close())
+	}
+	return next, err
+}
+
+// reclaimRatio is how many bytes reclaim may rewrite to free one.
+const reclaimRatio = 4
+
+// reclaim frees the disk of deleted contents at once if that is cheap. Otherwise only later writes would cause it, and a
+// node with a full disk gets none. buffered is the size of the buffer that w was made of.
+func (w *writes) reclaim(disk *diskView, buffered int64) error {
+	var first, last []byte
+	for _, e := range w.rows {
+		if e.value != nil {
+			buffered -= e.value.cost()
+		} else if bytes.HasPrefix(e.key, []byte(tableChunks+sep)) {
+			if last = append([]byte{diskRow}, e.key...); first == nil {
+				first = last
+			}
+		}
+	}
+	if first == nil {
+		return nil
+	}
+	return disk.d.use(func() error { return disk.d.db.Compact(first, last, reclaimRatio*buffered) })
+}
+
+// onDisk yields the keys and values as the database stores them.
+func (w *writes) onDisk(yield func(key, value []byte) bool) {
+	key, buf := []byte{}, []byte{}
+	for _, e := range w.members {
+		var value []byte
+		if key = append(append(key[:0], diskMember), e.key...); e.value != "" {
+			value = buf
+		}
+		if !yield(key, value) {
+			return
+		}
+	}
+	for _, e := range w.rows {
+		var value []byte
+		if key = append(append(key[:0], diskRow), e.key...); e.value != nil {
+			buf = e.value.encode(buf[:0])
+			value = buf
+		}
+		if !yield(key, value) {
+			return
+		}
+	}
+}

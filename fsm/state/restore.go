@@ -1,0 +1,132 @@
+package state
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+
+	iradix "github.com/hashicorp/go-immutable-radix/v2"
+)
+
+// Restore replaces the whole state by that of a snapshot and wakes all watchers. Rows that belong on disk are written
+// there as they arrive. If it fails, the state is unchanged. Only the goroutine that applies the log may call it. The
+// error for a damaged snapshot wraps ErrDecode, that of the disk ErrStorage; that for an unknown schema is a
+// *SchemaError.
+func (s *Store) Restore(r io.Reader) error {
+	b := s.newBuilder()
+	var pending writes
+	l := &loader{maxSchema: s.maxSchema, row: func(rec *record) error {
+		if org := s.ownerOf(rec); org != "" {
+			b.stored[org] += rec.size()
+		}
+		if !b.next.layout.hasRow(rec) {
+			b.insert(rec)
+			return nil
+		}
+		pending.add(rec)
+		if b.next.buffered += rec.cost(); b.next.buffered < s.flusher.limit {
+			return nil
+		}
+		pending.sortMembers()
+		disk, err := pending.write(s.databases, b.next.disk)
+		if err == nil {
+			b.next.disk, b.next.buffered, pending = disk, 0, writes{}
+		}
+		return err
+	}}
+	err := l.read(r, snapMagic, l.record)
+	for _, e := range pending.rows {
+		b.insert(e.value)
+	}
+	if err = b.end(l, err); err != nil {
+		return fmt.Errorf("restore: %w", err)
+	}
+	return nil
+}
+
+// builder builds the state that replaces that of a store.
+type builder struct {
+	st      *Store
+	next    published
+	rows    *iradix.Txn[*record]
+	members *memberLoader
+	left    [][]byte // keys of the tombstones in the tree of members
+	stored  map[string]int64
+}
+
+func (s *Store) newBuilder() *builder {
+	return &builder{st: s, next: published{layout: s.layout}, rows: iradix.New[*record]().Txn(), members: newMemberLoader(), stored: map[string]int64{}}
+}
+
+// insert adds a row to the trees.
+func (b *builder) insert(rec *record) {
+	b.rows.Insert(treeKey(nil, rec.table, rec.key), rec)
+	b.members.add(rec)
+}
+
+// end publishes the state that l has read, or discards it if err is not nil.
+func (b *builder) end(l *loader, err error) error {
+	s, next, members := b.st, b.next, b.members.end()
+	if err != nil {
+		if next.disk != nil {
+			err = errors.Join(err, next.disk.d.close())
+		}
+		return err
+	}
+	for _, key := range b.left {
+		members.Insert(key, "")
+	}
+	next.index, next.term, next.epoch, next.time, next.schema = l.info.Index, l.info.Term, l.info.Epoch, l.info.Time.UnixNano(), l.info.Schema
+	next.ring, next.restores, next.rows, next.members = l.ring, s.pub.Load().restores+1, b.rows.CommitOnly(), members.CommitOnly()
+	s.waitForFlush()
+	s.historyMu.Lock()
+	s.history, s.flusher.retryAt = l.history, 0
+	s.usage.replace(b.stored)
+	s.publish(&next)
+	s.historyMu.Unlock()
+	s.watchers.wakeAll()
+	return nil
+}
+
+// memberLoader builds the tree of range members in its own goroutine, as this is half of the work of a restore. It
+// inserts the keys in sorted batches, because the members of a range share nodes of the tree.
+type memberLoader struct {
+	batch   []*record
+	batches chan []*record
+	done    chan *iradix.Txn[string]
+}
+
+func newMemberLoader() *memberLoader {
+	m := &memberLoader{batches: make(chan []*record, 4), done: make(chan *iradix.Txn[string], 1)}
+	go func() {
+		txn := iradix.New[string]().Txn()
+		for batch := range m.batches {
+			members := map[string]string{}
+			for _, rec := range batch {
+				for _, rng := range rec.ranges {
+					members[string(treeKey(nil, rec.table, rng, rec.key))] = rec.key
+				}
+			}
+			for _, k := range slices.Sorted(maps.Keys(members)) {
+				txn.Insert([]byte(k), members[k])
+			}
+		}
+		m.done <- txn
+	}()
+	return m
+}
+
+func (m *memberLoader) add(rec *record) {
+	if m.batch = append(m.batch, rec); len(m.batch) == 16<<10 {
+		m.batches <- m.batch
+		m.batch = nil
+	}
+}
+
+func (m *memberLoader) end() *iradix.Txn[string] {
+	m.batches <- m.batch
+	close(m.batches)
+	return <-m.done
+}
