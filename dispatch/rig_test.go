@@ -134,15 +134,16 @@ func (r *rig) update(fn func(tx *state.Tx) error) {
 // startHub starts an empty hub at the rig's address.
 func (r *rig) startHub() {
 	r.t.Helper()
-	ln, err := r.listen("tcp", r.addr)
-	if err != nil {
-		r.t.Fatal(err)
+	listen := func(addr string) (ln net.Listener) { // a process that was just started may still have a copy of the last listener
+		poll.Until(r.t, "the port "+addr, func() bool {
+			var err error
+			ln, err = r.listen("tcp", addr)
+			return err == nil
+		})
+		return ln
 	}
+	ln, inner := listen(r.addr), listen(r.trusted)
 	h := hub.New(hub.Config{Auth: bus.NewPolicy(keys{r.db}, bus.PolicyOptions{}), Log: slog.New(slog.DiscardHandler), Limits: r.limits})
-	inner, err := r.listen("tcp", r.trusted)
-	if err != nil {
-		r.t.Fatal(err)
-	}
 	go h.ServeTrusted(r.ctx, inner)
 	r.hub.Store(h)
 	go h.Serve(r.ctx, ln, nil)

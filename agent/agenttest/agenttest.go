@@ -135,12 +135,14 @@ func (o *Orchestrator) RestartHub() {
 	})
 }
 
-func listen(t testing.TB, addr string) net.Listener {
+// listen waits for its port: a process that was just started may still have a copy of the last listener.
+func listen(t testing.TB, addr string) (ln net.Listener) {
 	t.Helper()
-	ln, err := net.Listen("tcp", addr)
-	if err != nil {
-		t.Fatal(err)
-	}
+	poll.Until(t, "the port "+addr, func() bool {
+		var err error
+		ln, err = net.Listen("tcp", addr)
+		return err == nil
+	})
 	return ln
 }
 

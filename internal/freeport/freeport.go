@@ -7,10 +7,10 @@ package freeport
 import (
 	"errors"
 	"fmt"
-	"io"
 	"math/rand/v2"
 	"net"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -28,40 +28,38 @@ const (
 func Take(host string, n int) ([]int, error) {
 	first, size := searchRange()
 	var ports []int
-	var held []io.Closer
-	defer func() {
-		for _, c := range held {
-			_ = c.Close()
-		}
-	}()
 	last := errors.New("no port was tried")
 	for tries := 0; len(ports) < n && tries < 50*n; tries++ {
-		addr := net.JoinHostPort(host, strconv.Itoa(first+rand.IntN(size)))
-		ln, err := net.Listen("tcp", addr)
-		if err != nil {
-			last = err
-			continue
-		}
-		held = append(held, ln)
-		u, err := net.ListenPacket("udp", addr)
-		if err != nil {
-			last = err
-			continue
-		}
-		held = append(held, u)
-		port := ln.Addr().(*net.TCPAddr).Port
+		port := first + rand.IntN(size)
+		// The claim comes first: a probe of a reserved port could keep its server from listening.
 		if free, err := claim(port); err != nil {
 			return nil, err
-		} else if !free {
+		} else if !free || slices.Contains(ports, port) {
 			last = fmt.Errorf("port %d is already reserved", port)
-			continue
+		} else if err := probe(net.JoinHostPort(host, strconv.Itoa(port))); err != nil {
+			last = err
+		} else {
+			ports = append(ports, port)
 		}
-		ports = append(ports, port)
 	}
 	if len(ports) < n {
 		return nil, fmt.Errorf("%s does not have %d free ports: %w", host, n, last)
 	}
 	return ports, nil
+}
+
+// probe returns an error unless an address is free for TCP and UDP.
+func probe(addr string) error {
+	defer holdForks()()
+	ln, err := net.Listen("tcp", addr)
+	if err != nil {
+		return err
+	}
+	u, err := net.ListenPacket("udp", addr)
+	if err == nil {
+		err = u.Close()
+	}
+	return errors.Join(err, ln.Close())
 }
 
 // searchRange returns the ports to try: those below the ephemeral range, or those above it if it starts too low.

@@ -1,6 +1,7 @@
 package freeport
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"net"
@@ -8,6 +9,7 @@ import (
 	"os/exec"
 	"runtime"
 	"strconv"
+	"sync"
 	"testing"
 )
 
@@ -80,6 +82,34 @@ func TestPortStaysReservedUntilItsProcessExits(t *testing.T) {
 	}
 	if free, err := claim(port[0]); err != nil || free {
 		t.Errorf("port %d, which this process has: free %v, %v", port[0], free, err)
+	}
+}
+
+func TestPortsAreFreeWhileOtherProcessesStart(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("needs Linux")
+	}
+	ctx, stop := context.WithCancel(t.Context())
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer stop()
+	for range 4 {
+		wg.Go(func() {
+			for ctx.Err() == nil {
+				_ = exec.Command("true").Run()
+			}
+		})
+	}
+	for range 200 {
+		ports, err := Take("127.0.0.1", 1)
+		if err != nil {
+			t.Fatal(err)
+		}
+		ln, err := net.Listen("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(ports[0])))
+		if err != nil {
+			t.Fatal(err)
+		}
+		_ = ln.Close()
 	}
 }
 
