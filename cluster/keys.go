@@ -42,6 +42,44 @@ const missingKeyGrace = 5 * time.Second
 // ClusterKeyPath returns the path of the cluster keys in a node's data directory.
 func ClusterKeyPath(dataDir string) string { return filepath.Join(dataDir, "pki", clusterKeyFile) }
 
+// exportMark returns the path of the empty file that says that a cluster key was exported.
+func exportMark(dataDir, id string) string { return filepath.Join(dataDir, "pki", "exported-"+id) }
+
+// MarkExported records in a node's data directory that cluster keys were exported, which KeyStatus then shows. The node may run.
+func MarkExported(dataDir string, ids ...string) error {
+	for _, id := range ids {
+		if _, err := os.Stat(exportMark(dataDir, id)); err == nil {
+			continue
+		}
+		if err := os.WriteFile(exportMark(dataDir, id), nil, 0o600); err != nil {
+			return fmt.Errorf("record the export: %w", err)
+		}
+	}
+	return nil
+}
+
+// exportedKey returns the id of the active cluster key if this node knows that it was exported, else "".
+func (n *Node) exportedKey() string {
+	id := state.ClusterKeysOf(n.Local()).Active
+	if _, err := os.Stat(exportMark(n.cfg.DataDir, id)); err != nil {
+		return ""
+	}
+	return id
+}
+
+// checkExport completes a status with what the members know about the export. This node remembers it, since they may be replaced.
+func (n *Node) checkExport(s *KeyStatus, infos map[string]info) {
+	s.Replaced = len(n.keys.ring.IDs()) > 1
+	for _, in := range infos {
+		s.Exported = s.Exported || s.Active != "" && in.ExportedKey == s.Active
+	}
+	if s.Exported {
+		if err := MarkExported(n.cfg.DataDir, s.Active); err != nil {
+			n.log.Debug("only other members know that the cluster key was exported", "error", err)
+		}
+	}
+}
+
 // loadKeys reads the file. A new node has none.
 func loadKeys(dataDir string) (*keyStore, error) {
 	k := &keyStore{ring: &seal.Keyring{}, path: ClusterKeyPath(dataDir)}

@@ -225,6 +225,8 @@ type KeyStatus struct {
 	Keys     int       `json:"keys"`      // data keys of organizations and of the site
 	Behind   int       `json:"behind"`    // of these, not wrapped with the active key yet
 	Resealed int       `json:"resealing"` // of these, whose rows are being encrypted with a new version
+	Replaced bool      `json:"replaced"`  // there are earlier cluster keys, so an export may be too old
+	Exported bool      `json:"exported"`  // a member that answers knows of an export of the active key; see MarkExported
 }
 
 func keyStatusOf(r state.Reader) KeyStatus {

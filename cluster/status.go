@@ -49,6 +49,7 @@ type info struct {
 type heldKeys struct {
 	GossipKeys    []string `json:"gossipKeys,omitempty"`  // ids, the active one first
 	ClusterKeys   []string `json:"clusterKeys,omitempty"` // ids
+	ExportedKey   string   `json:"exportedKey,omitempty"` // see Node.exportedKey
 	Authorities   []string `json:"authorities,omitempty"` // fingerprints
 	AuthorityStep int      `json:"authorityStep,omitempty"`
 }
@@ -64,7 +65,7 @@ func (n *Node) info() info {
 		Elections: n.elections.count(time.Now()), Warnings: n.Warnings(), Clock: n.cfg.Now(), Time: n.now(), Expect: n.cfg.Bootstrap.Expect,
 	}
 	cas, step := n.authorities.get()
-	in.heldKeys = heldKeys{ClusterKeys: n.keys.ring.IDs(), Authorities: cas.Fingerprints(), AuthorityStep: step}
+	in.heldKeys = heldKeys{ClusterKeys: n.keys.ring.IDs(), ExportedKey: n.exportedKey(), Authorities: cas.Fingerprints(), AuthorityStep: step}
 	in.LastTerm, _ = strconv.ParseUint(n.raft.Stats()["last_log_term"], 10, 64)
 	if n.raft.State() == raft.Leader {
 		in.ContactMs = 0
@@ -266,6 +267,7 @@ func (n *Node) Status(ctx context.Context) (*Status, error) {
 	}
 	slices.SortFunc(s.Members, func(a, b MemberStatus) int { return strings.Compare(a.Name, b.Name) })
 	s.CA = caStatusOf(n.Local(), s.Members, infos)
+	n.checkExport(&s.Key, infos)
 	s.checkVoters(infos)
 	s.checkClocks(infos)
 	return s, ctx.Err()

@@ -201,7 +201,15 @@ func (s s3Server) loseAllDisks() {
 	d.have("s3cret before", "web")
 	oldest := waitForBackup(first, pw)
 	d.metrics(first, `backup_last_success_timestamp_seconds{target="s3"} 1.`, `backup_failing{target="s3"} 0`)
+	exportDue := func(want bool) {
+		t.Helper()
+		for _, n := range d.nodes {
+			s3Status(n, pw, "the warning about the export", func(_ spec.Backup, warnings string) bool { return strings.Contains(warnings, "was not exported") == want })
+		}
+	}
+	exportDue(true)
 	d.run(first, "muster cluster key export stale.keys --clear --data /var/lib/muster")
+	exportDue(false)
 
 	_, export, _ := strings.Cut(d.backUp, "\n")
 	staleKey := first.status(pw).Key.ID
@@ -209,7 +217,9 @@ func (s s3Server) loseAllDisks() {
 	d.have("s3cret rotated", "web")
 	d.moveLeadership(pw)
 	waitForBackup(first, pw)
+	exportDue(true)
 	d.run(first, export)
+	exportDue(false)
 	key := first.status(pw).Key.ID
 	poll.Until(t, "only the newest three backups, and one that the stale export opens", func() bool {
 		return len(s.names("muster/", staleKey)) == 1 && len(s.names("muster/", key)) == 3

@@ -140,6 +140,15 @@ groups:
           summary: No {{ $labels.target }} backup has succeeded for 3 intervals, as {{ $labels.instance }} reports.
           runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musterbackuptooold
 
+      - alert: MusterKeyNotExported
+        expr: max by (job) (muster_key_export_due) == 1
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: Backups need a cluster key that was not exported.
+          runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musterkeynotexported
+
       - alert: MusterCertificateExpires
         expr: muster_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         for: 10m

@@ -246,6 +246,21 @@ tests:
               summary: No s3 backup has succeeded for 3 intervals, as n1 reports.
               runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musterbackuptooold
 
+  - name: "MusterKeyNotExported: an export within an hour is no alert, and a new leader does not end it"
+    interval: 5m
+    input_series:
+      - {series: 'muster_key_export_due{job="muster",instance="n1"}', values: 1x5 0 1x5 stale}
+      - {series: 'muster_key_export_due{job="muster",instance="n2"}', values: _x13 1x10}
+    alert_rule_test:
+      - {eval_time: 65m, alertname: MusterKeyNotExported, exp_alerts: []}
+      - eval_time: 100m
+        alertname: MusterKeyNotExported
+        exp_alerts:
+          - exp_labels: {severity: warning, job: muster}
+            exp_annotations:
+              summary: Backups need a cluster key that was not exported.
+              runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musterkeynotexported
+
   - name: "MusterCertificateExpires: 14 days and an hour are left at first"
     interval: 5m
     input_series:

@@ -31,7 +31,8 @@ passphrase separately from both.`,
 				long: `Copy the cluster's keys, earlier ones included, out of the data directory of a node, which may run, and encrypt them with a
 passphrase of at least 12 characters. It is asked for on a terminal; elsewhere give --passphrase-file or --passphrase-fd. The command
 needs the right to read that directory, and no server. The file is created with mode 0600 and must not exist yet. It is a file of age
-(age -d opens it, too), armored, so that it can be printed on paper.
+(age -d opens it, too), armored, so that it can be printed on paper. If the command may write to the directory,
+it records the export there, and muster cluster status stops asking for one.
 
 With --clear the keys are not encrypted: then the file and a snapshot reveal all secrets.`,
 				example: "  muster cluster key export /media/safe/muster.keys\n  muster cluster key export muster.keys --passphrase-file /run/pass\n" +
@@ -98,6 +99,9 @@ func exportKeys(s *session) error {
 	})
 	if err != nil {
 		return err
+	}
+	if err := cluster.MarkExported(clusterDir(data), ring.IDs()...); err != nil {
+		s.note("%v: muster cluster status may go on asking for an export", err)
 	}
 	return s.printKeys(ring, "encrypted", !clear)
 }

@@ -62,6 +62,10 @@ func (c clusterAPI) Status(ctx context.Context) (spec.ClusterStatus, error) {
 	out.Warnings = append(out.Warnings, brokers...)
 	out.Healthy = out.Healthy && len(brokers) == 0
 	out.Warnings = append(out.Warnings, c.m.cfg.Backup.warnings(c.n.Local(), time.Now())...)
+	if c.m.cfg.Backup.exportDue(st.Key) {
+		out.Warnings = append(out.Warnings, "the cluster key "+st.Key.Active+" was not exported, so new backups cannot be restored after a loss of all nodes: "+
+			"run muster cluster key export on a node")
+	}
 	if w := electionWarning(st, c.m.cfg.RaftMultiplier); w != "" {
 		out.Warnings = append(out.Warnings, w)
 	}

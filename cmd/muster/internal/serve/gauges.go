@@ -45,6 +45,7 @@ func newGauges(m *server) *gauges {
 	define("backup_failing", "1 if the last attempt of a backup failed.", "target")
 	define("certificate_expiry_timestamp_seconds", "When a certificate expires.", "kind")
 	define("key_created_timestamp_seconds", "When the key in use was created.", "kind")
+	define("key_export_due", "1 if backups need a cluster key that was not exported.")
 	return g
 }
 
@@ -126,6 +127,7 @@ func (g *gauges) ofLeader(n *cluster.Node, set setGauge) {
 	defer cancel()
 	if status, err := n.Status(ctx); err == nil {
 		set("cluster_failure_tolerance", float64(status.FailureTolerance))
+		set("key_export_due", oneIf(g.server.cfg.Backup.exportDue(status.Key)))
 	}
 	if expires := g.broker.first.Load(); expires != nil {
 		set("certificate_expiry_timestamp_seconds", float64(expires.Unix()), "broker")

@@ -89,6 +89,11 @@ func (c s3Config) warnings(r state.Reader, now time.Time) []string {
 	return nil
 }
 
+// exportDue reports whether backups depend on a cluster key of which there may be no copy outside the cluster.
+func (c s3Config) exportDue(key cluster.KeyStatus) bool {
+	return key.Active != "" && !key.Exported && (key.Replaced || c.URL != "")
+}
+
 // wait returns the time until the next attempt.
 func (c s3Config) wait(last model.BackupRow, now time.Time) time.Duration {
 	pause := c.Every
