@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -22,14 +23,15 @@ const (
 	kubeLimit  = 10 * time.Minute // of each wait and command
 )
 
-// kube is a Kubernetes cluster of one machine in a sandbox. Its directory has a link to deploy/, as the documentation expects.
+// kube is a Kubernetes cluster of one machine in a sandbox. Its directory has a copy of deploy/, as the documentation expects.
 type kube struct {
 	t   *testing.T
 	box *sandbox.Sandbox
 	env []string // NAME=VALUE
 }
 
-// kubeStart starts Kubernetes with Muster's image, under the name that the documentation uses.
+// kubeStart starts Kubernetes with Muster's image, under the name that the documentation uses. If MUSTER_TEST_RELEASE is a version,
+// image and chart are those that make release has written.
 func kubeStart(t *testing.T) *kube {
 	path := strings.Join([]string{testenv.Programs(t), testenv.Conda(t, "helm"), testenv.Conda(t, "kubernetes"), os.Getenv("PATH")}, ":")
 	repository, err := filepath.Abs(chartRepository)
@@ -37,17 +39,23 @@ func kubeStart(t *testing.T) *kube {
 		t.Fatal(err)
 	}
 	kubeKeepKernel(t)
-	image := sandbox.Image(t, repository, "dev")
+	version, image, chart := os.Getenv("MUSTER_TEST_RELEASE"), "", ""
+	if version == "" {
+		version, image = "dev", sandbox.Image(t, repository, "dev")
+	} else {
+		image = fmt.Sprintf("%s/dist/muster-image_%s_%s.tar", repository, version, runtime.GOARCH)
+		chart = fmt.Sprintf("rm -r deploy/helm/muster; tar -xzf %s/dist/muster-%s.tgz -C deploy/helm; ", repository, version)
+	}
 	k := &kube{t: t, box: sandbox.New(t)}
 	k.env = []string{"PATH=" + path, "HOME=" + k.box.Dir, "KUBECONFIG=" + k.box.Dir + "/kubeconfig", "NODE_IP=" + kubeNodeIP}
 	script := filepath.Join(repository, "internal/lab/deploy/testdata/kubernetes.sh")
-	k.sh("ln -s " + repository + "/deploy .; " + script + " setup")
+	k.sh("cp -r " + repository + "/deploy .; " + chart + script + " setup")
 	for _, part := range []string{"etcd", "apiserver", "containerd"} {
 		k.start(part, "exec "+script+" "+part)
 	}
 	k.until("ctr version")
 	k.sh(script + " pause; ctr -n k8s.io images import " + image)
-	k.sh("ctr -n k8s.io images tag docker.io/library/muster:dev registry.example.org/muster:dev")
+	k.sh("ctr -n k8s.io images tag docker.io/library/muster:" + version + " registry.example.org/muster:" + version)
 	k.until("kubectl get --raw /readyz")
 	for _, part := range []string{"controllers", "scheduler", "kubelet", "proxy", "coredns"} {
 		k.start(part, "exec "+script+" "+part)
