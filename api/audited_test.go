@@ -39,13 +39,22 @@ func TestMain(m *testing.M) {
 	}
 	testenv.Parallel(4)
 	code := m.Run()
-	if run := flag.Lookup("test.run"); code == 0 && run.Value.String() == "" && flag.Lookup("test.skip").Value.String() == "" && flag.Lookup("test.list").Value.String() == "" && flag.Lookup("test.fuzz").Value.String() == "" {
+	if run := flag.Lookup("test.run"); code == 0 && !testing.Short() && run.Value.String() == "" && flag.Lookup("test.skip").Value.String() == "" && flag.Lookup("test.list").Value.String() == "" && flag.Lookup("test.fuzz").Value.String() == "" {
 		if missing := watch.missing(); len(missing) > 0 {
 			fmt.Printf("no test does what these routes write, so nothing says that it is audited:\n  %s\n", strings.Join(missing, "\n  "))
 			code = 1
 		}
 	}
 	os.Exit(code)
+}
+
+// longSequence begins a parallel test that sends thousands of requests, one at a time. The race detector would find little in it.
+func longSequence(t *testing.T) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("-short: thousands of requests")
+	}
+	t.Parallel()
 }
 
 // writes reports whether a route writes when it succeeds.

@@ -18,7 +18,7 @@ import (
 // Random writes in random order: the plan of each write shows exactly the changes of hosts and objects that the write
 // causes, and an error of the write is also an error of its dry run.
 func TestRandomPlansMatchWrites(t *testing.T) {
-	t.Parallel()
+	longSequence(t)
 	for seed := range uint64(4) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			p := &planTester{site: newSite(t).seed().seedTypes().remembered(), rnd: rand.New(rand.NewPCG(seed, 5))}

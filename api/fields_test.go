@@ -14,7 +14,7 @@ import (
 // TestFieldsOfEveryWrite replaces each field of each body with a value of another type. The server refuses it with a reason that
 // does not quote the body, or accepts it, but never fails.
 func TestFieldsOfEveryWrite(t *testing.T) {
-	t.Parallel()
+	longSequence(t)
 	newHostileSite(t).tryFields(t)
 }
 

@@ -164,7 +164,7 @@ func (w *hostileSite) unchanged(what string) func() {
 
 // TestHostileInputOnEveryRoute sends malicious requests to every route.
 func TestHostileInputOnEveryRoute(t *testing.T) {
-	t.Parallel()
+	longSequence(t)
 	newHostileSite(t).tryHostileInput(t)
 }
 

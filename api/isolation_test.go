@@ -185,7 +185,7 @@ func hidden(p testCaller, r spec.Route, status int) bool {
 // TestOrganizationsAreIsolated calls every route as every caller, for objects that the caller may not see and for objects that do
 // not exist. The responses must have the same status, headers and body, except for the name.
 func TestOrganizationsAreIsolated(t *testing.T) {
-	t.Parallel()
+	longSequence(t)
 	newTwoOrganizations(t).tryIsolation(t)
 }
 

@@ -53,7 +53,7 @@ func mayWork() map[string][]string {
 // TestGroupsAtEveryLevel tries every write as a member of every group at the organization, the environment and the host, and
 // expects what the contract says. It also checks that callers who may not see secrets get none in any response.
 func TestGroupsAtEveryLevel(t *testing.T) {
-	t.Parallel()
+	longSequence(t)
 	newHostileSite(t).tryGroups(t)
 }
 

@@ -113,7 +113,7 @@ func (s *site) seedAll(hosts int) {
 // An organization with 200 hosts is exported, imported into another cluster, and exported again. Both exports are equal except for
 // identifiers, indexes and times.
 func TestExportImportExport(t *testing.T) {
-	t.Parallel()
+	longSequence(t)
 	from, to := newSite(t), newSite(t)
 	from.seedAll(199)
 	file := from.export("acme", `{"passphrase": "`+passphrase+`"}`)

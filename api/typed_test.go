@@ -50,7 +50,7 @@ func jsonFields(t reflect.Type) map[string]reflect.StructField {
 // A handler that decodes the declared type refuses an object in place of each of its strings, numbers and lists. Responses are
 // compared with their declared types in all tests: see checked.
 func TestHandlersDecodeTheDeclaredBodies(t *testing.T) {
-	t.Parallel()
+	longSequence(t)
 	w, tried := newHostileSite(t), 0
 	turnedOff := []string{"account.register", "account.identities.link"}
 	for _, r := range spec.Routes() {
@@ -131,7 +131,7 @@ func isReadOnly(t *testing.T, body reflect.Type, name string) bool {
 // Each typed method reaches its own route with the arguments in their places. Reads of objects that exist succeed. Writes are dry runs
 // with empty bodies, so the server may refuse them.
 func TestEveryTypedMethodReachesItsRoute(t *testing.T) {
-	t.Parallel()
+	longSequence(t)
 	w, succeeded := newHostileSite(t), 0
 	var sent *http.Request
 	cfg := client.Config{URL: w.url, User: "admin", Password: adminPassword, HTTP: &http.Client{Transport: lastRequest{&sent}}}
