@@ -34,14 +34,14 @@ func runMetrics(ctx context.Context, r *run) error {
 		return err
 	}
 	var loads [2][]LoadReport
-	for pair := range pick(r, 10, 1) {
+	for pair := range pick(r, 4, 1) {
 		err := r.withPair(ctx, pair, func(ctx context.Context, both [2]*Muster, interval time.Duration) error {
 			if pair == 0 {
 				if err := r.compareIdle(ctx, both, 3*interval); err != nil {
 					return err
 				}
 			}
-			return r.measurePuts(ctx, load, both, &loads)
+			return r.measurePuts(ctx, load, both, pair, &loads)
 		})
 		if err != nil {
 			return err
@@ -145,12 +145,17 @@ func (r *run) compareIdle(ctx context.Context, both [2]*Muster, period time.Dura
 	return nil
 }
 
-// measurePuts adds the results of each cluster to loads.
-func (r *run) measurePuts(ctx context.Context, load string, both [2]*Muster, loads *[2][]LoadReport) error {
-	for round := range pick(r, 3, 2) {
+// measurePuts adds the results of each cluster to loads. The first round warms up. It is long enough for the heaps to reach their size,
+// since the first use of a page is slow, and more so in a virtual machine.
+func (r *run) measurePuts(ctx context.Context, load string, both [2]*Muster, first int, loads *[2][]LoadReport) error {
+	for round := range pick(r, 9, 2) {
+		period := pick(r, 2*time.Second, time.Second)
+		if round == 0 {
+			period = pick(r, 10*time.Second, time.Second)
+		}
 		for turn := range both {
-			i := (round + turn) % 2 // each goes first in every other round
-			l, err := Load(ctx, load, both[i], "-op", "put", "-clients", "64", "-keys", "16", "-time", pick(r, 2*time.Second, time.Second).String())
+			i := (first + round + turn) % 2 // each goes first in every other round
+			l, err := Load(ctx, load, both[i], "-op", "put", "-clients", "64", "-keys", "16", "-time", period.String())
 			if err != nil {
 				return err
 			}
@@ -158,7 +163,7 @@ func (r *run) measurePuts(ctx context.Context, load string, both [2]*Muster, loa
 				return fmt.Errorf("%d of %d keys did not have the value that was acknowledged last", l.Missing, l.Read)
 			}
 			r.log("round %d, metrics %t: %.0f PUT/s, %.0f us each", round, i == 1, l.Rate, l.CPU)
-			if round > 0 { // the first round warms up
+			if round > 0 {
 				loads[i] = append(loads[i], l)
 			}
 		}
