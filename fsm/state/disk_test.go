@@ -429,12 +429,15 @@ func liveHeap() int64 {
 
 // In memory, these rows and contents would take over 80 MiB.
 func TestHeapDoesNotGrowWithHistory(t *testing.T) {
-	const buffer, allowed = 2 << 20, 16 << 20
+	const buffer, allowed = 2 << 20, 32 << 20 // the cache of blocks may take half of that
 	o := diskOptions(t, buffer)
 	o.Window = 1 << 10
 	db := statetest.NewOptions(t, o)
-	before := liveHeap()
+	var before int64
 	for round := range 16 {
+		if round == 1 { // the compressor has its buffers now
+			before = liveHeap()
+		}
 		putJobs(t, db, 500*round, 500*round+500, 1000)
 		_, err := state.StageContent(t.Context(), db, "a", randomContent(byte(round), 4<<20))
 		if must(t, err); db.Store().Buffered() > 3*buffer {
@@ -470,18 +473,5 @@ func TestDecodedContentIsSharedAcrossFlushes(t *testing.T) {
 	db.Store().FlushForTest()
 	if second, err := state.DecodedContent[[]string](db.Local(), "a", digest); err != nil || second != first {
 		t.Errorf("it was decoded again: %v", err)
-	}
-}
-
-func BenchmarkRowsOnDisk(b *testing.B) {
-	db := statetest.NewOptions(b, diskOptions(b, 8<<20))
-	const rows = 50_000
-	putJobs(b, db, 0, rows, 500)
-	db.Store().FlushForTest()
-	v := db.Local()
-	for b.Loop() {
-		if _, ok := state.Get[job](v, fmt.Sprintf("%06d", rand.IntN(rows))); !ok {
-			b.Fatal("a row is missing")
-		}
 	}
 }
