@@ -116,6 +116,12 @@ bench-fleet: build ## lists of 10,000 hosts, and a command to 1,000 agents (3 mi
 	@mkdir -p bench .cache && go build -o .cache/bench ./internal/lab/bench
 	@exec .cache/bench -bin bin -only fleet -out bench/fleet.json
 
+.PHONY: bench-scale
+SCALE := files,organizations,history,large,agents
+bench-scale: build ## hosts with 90 days of history, 2,000 organizations, 10,000 agents (an hour, 50 GB of disk); ONLY=SECTION runs a part
+	@mkdir -p bench .cache && go build -o .cache/bench ./internal/lab/bench
+	@exec .cache/bench -bin bin -only $(or $(ONLY),$(SCALE)) -out bench/scale.json
+
 bench-agent: build ## the agent against Puppet, CFEngine and Ansible, which it installs as root (8 minutes, on a machine that does nothing else)
 	@scripts/setup-bench-agent
 	@mkdir -p bench .cache && go build -o .cache/bench ./internal/lab/bench

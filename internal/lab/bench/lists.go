@@ -26,6 +26,7 @@ const (
 // listing is a page whose processor time is measured.
 type listing struct {
 	name, route string
+	params      []string // names and values, besides the organization
 	query       url.Values
 	write       func(round int) client.Op // is sent before each page; may be nil
 }
@@ -141,7 +142,7 @@ func (l listing) measure(ctx context.Context, admin *client.Client, pid, rounds 
 		if err != nil {
 			return nil, err
 		}
-		items, err := client.List[struct{}](ctx, admin, client.Op{Name: l.route, Params: in(), Query: l.query})
+		items, err := client.List[struct{}](ctx, admin, client.Op{Name: l.route, Params: in(l.params...), Query: l.query})
 		if err != nil {
 			return nil, err
 		}

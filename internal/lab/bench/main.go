@@ -19,14 +19,14 @@ import (
 )
 
 // runLimit bounds the whole run.
-const runLimit = 45 * time.Minute
+const runLimit = 2 * time.Hour
 
 func main() {
 	if len(os.Args) > 1 && os.Args[1] == childArg {
 		os.Exit(childMain(os.Args[2:]))
 	}
 	var o options
-	only := flag.String("only", "", "sections to run, separated by commas: "+strings.Join(names(sections()), ", ")+"; empty runs all but converge, fleet and metrics")
+	only := flag.String("only", "", "sections to run, separated by commas: "+strings.Join(names(sections()), ", ")+"; empty runs the first five")
 	flag.StringVar(&o.store, "store", storeWAL, "Raft's log store, on both sides: "+storeWAL+" or "+storeBolt)
 	flag.StringVar(&o.out, "out", "bench/results.json", "file for the results, one JSON object a line")
 	flag.StringVar(&o.bin, "bin", "bin", "directory with the built programs")
@@ -89,7 +89,8 @@ type expectedRow struct {
 }
 
 func sections() []section {
-	return []section{commitsSection(), restSection(), failoverSection(), planningSection(), agentSection(), convergeSection(), listsSection(), metricsSection()}
+	return []section{commitsSection(), restSection(), failoverSection(), planningSection(), agentSection(), convergeSection(), listsSection(), metricsSection(),
+		historySection(), filesSection(), organizationsSection(), largeSection()}
 }
 
 func find(name string) (section, bool) {

@@ -27,6 +27,25 @@ func parseStatus(text string) (float64, error) {
 	return kib * 1024 / megabyte, nil
 }
 
+// procNumber returns the number after a name in a file of /proc/PID.
+func procNumber(pid int, file, name string) (n float64, err error) {
+	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/%s", pid, file))
+	if err == nil {
+		_, rest, _ := strings.Cut(string(b), name+":")
+		_, err = fmt.Sscan(rest, &n)
+	}
+	if err != nil {
+		return 0, fmt.Errorf("%s of process %d (this needs Linux): %w", name, pid, err)
+	}
+	return n, nil
+}
+
+// peakResident returns the most resident memory that a process has had, in MiB.
+func peakResident(pid int) (float64, error) {
+	kib, err := procNumber(pid, "status", "VmHWM")
+	return kib / 1024, err
+}
+
 // processorTime returns the processor time of a process, user and system.
 func processorTime(pid int) (time.Duration, error) {
 	var ts unix.Timespec

@@ -47,7 +47,7 @@ func role(i int) string { return []string{"web", "web", "db", "cache"}[i%4] }
 // 2 are offline. The agents do not run, so a leader soon finds all of them offline.
 func Seed(ctx context.Context, store state.Updater, organization string, hosts int) error {
 	s := &seeder{ids: map[string]string{}}
-	for patch := range 20 {
+	for patch := range min(hosts, 20) {
 		packages := map[string]string{"openssl": fmt.Sprintf("3.0.%d-1", patch)}
 		for n := range packagesPerHost - 1 {
 			packages["lib"+strconv.Itoa(n)] = "1.0-1"
@@ -110,9 +110,6 @@ func (s *seeder) createShared(tx *state.Tx, organization string) error {
 func (s *seeder) createHost(tx *state.Tx, i int) error {
 	h := &model.HostRow{Object: model.NewObject(s.orgID, s.ids[Environment(i)], Name(i)), Labels: model.Labels{"tier": role(i)}}
 	agent := &model.Agent{ID: model.NewID(), OrgID: s.orgID, EnvID: h.EnvID(), HostID: h.ID, PublicKey: make([]byte, ed25519.PublicKeySize), Enrolled: tx.Now()}
-	facts := map[string]any{
-		"hostname": h.Name, "os": "debian", "osVersion": strconv.Itoa(12 + i%2), "cpus": 2 << (i % 3), "address": fmt.Sprintf("10.0.%d.%d", i/250, 1+i%250),
-	}
 	variant := i % len(s.packages)
 	packages := model.DocumentVersion{Execution: model.Execution{At: tx.Now()}, Version: 1, Format: "json", Digest: s.digests[variant], Size: len(s.packages[variant])}
 	err := errors.Join(
@@ -122,7 +119,7 @@ func (s *seeder) createHost(tx *state.Tx, i int) error {
 		state.Put(tx, agent),
 		state.Put(tx, &model.Presence{AgentID: agent.ID, Up: i%50 != 3, Since: tx.Now(), Version: "1.10.0"}),
 		state.Put(tx, &model.DocumentRow{OrgID: s.orgID, HostID: h.ID, Command: model.DocumentPackages, Latest: packages, Checked: packages.Execution}),
-		inventory.Put(tx, h, model.DocumentFacts, model.ToJSON(facts)),
+		inventory.Put(tx, h, model.DocumentFacts, factsOf(i)),
 		putChange(tx, h, i%50 == 2),
 	)
 	if err != nil || i%20 != 1 {

@@ -1,0 +1,279 @@
+package fleetseed
+
+import (
+	"bytes"
+	"context"
+	"crypto/ed25519"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"runtime"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/account"
+	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/inventory"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/notify"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+const agedApplication = `{"packages": [{"name": "%[1]s"}], "services": [{"name": "%[1]s", "enabled": true}],
+	"files": [{"name": "a", "path": "/etc/%[1]s/a"}, {"name": "b", "path": "/etc/%[1]s/b"}, {"name": "host", "path": "/etc/%[1]s/host"}],
+	"parameters": [{"name": "Port", "key": "%[1]s_port", "value": 80, "schema": {"type": "integer"}}],
+	"handlers": [{"name": "restart", "on": ["%[1]s_port"],
+		"do": [{"action": "update", "resource": "file://host"}, {"action": "restart", "resource": "service://%[1]s"}]}]}`
+
+func agedApplications() []string {
+	return []string{"web", "db", "cache", "queue", "mail", "logs", "backup", "monitor"}
+}
+
+// Aged is an organization whose hosts get history on a simulated clock. Each has 8 applications with 3 files of 2 KB, facts, packages
+// that change each week, an answer like Facter's each day, 2 changes a day, and a drift every 25 days.
+//
+// The hosts of the environment prod get their changes from settings, with rollouts and audit records. Those of staging get copies of
+// these changes with their own files and catalogs, which takes much less time.
+type Aged struct {
+	store   *Offline
+	org     string
+	envs    [2]string // ids of prod and staging
+	planned int       // number of hosts in prod; they come first
+	hosts   []*model.HostRow
+	day     int
+}
+
+// NewAged creates an organization with hosts that have applied their applications. The first planned of them are in prod.
+func NewAged(ctx context.Context, store *Offline, name string, hosts, planned int) (*Aged, error) {
+	a := &Aged{store: store, planned: planned, hosts: make([]*model.HostRow, hosts)}
+	if err := store.Update(ctx, func(tx *state.Tx) error { return a.createShared(tx, name) }); err != nil {
+		return nil, fmt.Errorf("create the applications: %w", err)
+	}
+	for i := range hosts { // one after the other, since all write the row of their token
+		if err := store.Update(ctx, func(tx *state.Tx) error { return a.enrol(tx, i) }); err != nil {
+			return nil, fmt.Errorf("enrol %s: %w", Name(i), err)
+		}
+		if err := a.work(ctx, i); err != nil {
+			return nil, err
+		}
+	}
+	return a, nil
+}
+
+func (a *Aged) createShared(tx *state.Tx, name string) error {
+	org, err := orchestrate.CreateOrganization(tx, model.Organization{Name: name}, "", false)
+	if err != nil {
+		return err
+	}
+	a.org = org.ID
+	for i, name := range []string{"prod", "staging"} {
+		env, err := orchestrate.CreateEnvironment(tx, a.org, model.Environment{Name: name})
+		if err != nil {
+			return err
+		}
+		a.envs[i] = env.ID
+		_, err = orchestrate.CreateEnrolToken(tx, env.ID, env.ID, publicKey(env.ID), 0, time.Time{}, "admin")
+		if err = errors.Join(err, orchestrate.SetTokenHosts(tx, a.org, env.ID, "", true)); err != nil {
+			return err
+		}
+	}
+	for i, name := range agedApplications() {
+		doc, err := model.Merge(model.Application{Name: name}, fmt.Appendf(nil, agedApplication, name))
+		if err != nil {
+			return err
+		}
+		app, err := orchestrate.CreateApplication(tx, a.org, doc)
+		if err != nil {
+			return err
+		}
+		for j, file := range [][2]string{{"a"}, {"b"}, {"host", "name = ${_host.name}\nport = ${" + name + "_port?c}\n"}} {
+			if err := orchestrate.PutFileContent(tx, a.org, app.ID, file[0], []byte(file[1]+templateOf(3*i+j))); err != nil {
+				return err
+			}
+		}
+	}
+	return orchestrate.SetQuota(tx, a.org, []byte(`{"hosts": 100000, "bytes": 1000000000000}`))
+}
+
+func publicKey(seed string) ed25519.PublicKey {
+	sum := sha256.Sum256([]byte(seed))
+	return sum[:]
+}
+
+func agentOf(h *model.HostRow) string { return "agent-" + h.ID }
+
+func (a *Aged) enrol(tx *state.Tx, i int) (err error) {
+	env := a.envs[min(i/a.planned, 1)]
+	doc := model.Host{Name: Name(i), Applications: agedApplications(), Labels: model.Labels{"tier": role(i)}}
+	if a.hosts[i], err = orchestrate.CreateHost(tx, a.org, env, doc); err != nil {
+		return err
+	}
+	h := a.hosts[i]
+	if err := inventory.Put(tx, h, model.DocumentFacts, factsOf(i)); err != nil {
+		return err
+	}
+	_, err = orchestrate.Enrol(tx, orchestrate.Enrolment{TokenID: env, AgentID: agentOf(h), PublicKey: publicKey(h.ID), SealingKey: publicKey(env), Name: h.Name})
+	return errors.Join(err, agents.RecordPresence(tx, []agents.Transition{{AgentID: agentOf(h), Up: true, Version: "1.10.0", Journal: "J"}}))
+}
+
+// work lets the agent of a host carry out all its changes. There must be one.
+func (a *Aged) work(ctx context.Context, i int) error {
+	h := a.hosts[i]
+	for done := 0; ; done++ {
+		var order *model.Order
+		err := a.store.Update(ctx, func(tx *state.Tx) (err error) {
+			order, _, err = agents.NextOrder(tx, h.ID, model.NewID(), 1, time.Hour)
+			return err
+		})
+		if err == nil && order == nil && done == 0 {
+			err = fmt.Errorf("%s has no order", h.Name)
+		}
+		if err != nil || order == nil {
+			return err
+		}
+		err = a.store.Update(ctx, func(tx *state.Tx) error {
+			change, _ := agents.EditChange(tx, order.ChangeID)
+			outcomes := make([]agents.StepOutcome, len(change.Tasks))
+			for n, task := range change.Tasks {
+				if task.Fail != "" {
+					return errors.New(task.Fail)
+				}
+				outcomes[n] = agents.StepOutcome{Step: n, OK: true, Changed: true, Started: tx.Now().UnixMilli(), Ended: tx.Now().UnixMilli() + 40}
+			}
+			return agents.RecordResult(tx, agentOf(h), order.ID, outcomes)
+		})
+		if err != nil {
+			return fmt.Errorf("finish a change of %s: %w", h.Name, err)
+		}
+	}
+}
+
+// Day lets a day pass.
+func (a *Aged) Day(ctx context.Context) error {
+	for half := range 2 {
+		a.store.Now = a.store.Now.Add(12 * time.Hour)
+		if err := a.changeSetting(ctx, 2*a.day+half); err != nil {
+			return fmt.Errorf("day %d: %w", a.day, err)
+		}
+	}
+	err := a.eachHost(ctx, 0, a.report)
+	a.day++
+	return err
+}
+
+// eachHost calls write for the hosts from first on, in concurrent transactions.
+func (a *Aged) eachHost(ctx context.Context, first int, write func(tx *state.Tx, i int) error) error {
+	g, ctx := errgroup.WithContext(ctx)
+	g.SetLimit(runtime.GOMAXPROCS(0))
+	for from := first; from < len(a.hosts); from += 10 {
+		g.Go(func() error {
+			return a.store.Update(ctx, func(tx *state.Tx) (err error) {
+				for i := from; i < min(from+10, len(a.hosts)) && err == nil; i++ {
+					err = write(tx, i)
+				}
+				return err
+			})
+		})
+	}
+	return g.Wait()
+}
+
+// changeSetting gives each host its n-th change.
+func (a *Aged) changeSetting(ctx context.Context, n int) error {
+	key := agedApplications()[n%len(agedApplications())] + "_port"
+	err := a.store.Update(ctx, func(tx *state.Tx) error {
+		tx.SetActor("admin")
+		owner := model.Owner{Level: model.LevelEnvironment, OrgID: a.org, ID: a.envs[0]}
+		if err := orchestrate.BulkSettings(tx, owner, []model.Setting{{Key: key, Value: model.ToJSON(1000 + n)}}, true, orchestrate.Trigger{Handlers: true}); err != nil {
+			return err
+		}
+		_, err := orchestrate.BeginRollout(tx, orchestrate.NewRollout(tx, a.org), model.Waves{})
+		return errors.Join(err, notify.Audit(tx, a.org, model.AuditRecord{Actor: "admin", Request: model.NewID(), Action: "settings.update", Message: "Set " + key}))
+	})
+	for more, planner := true, orchestrate.NewPlanner(a.store); more && err == nil; {
+		_, more, err = planner.Step(ctx)
+	}
+	for i := 0; i < a.planned && err == nil; i++ {
+		err = a.work(ctx, i)
+	}
+	if err != nil {
+		return err
+	}
+	view := a.store.Store.View()
+	counter, _ := state.Get[model.ChangeCounter](view, a.hosts[0].ID)
+	change, _ := state.Find[model.Change](view, model.ChangeNumbered(a.hosts[0].ID, counter.Next-1))
+	order, _ := state.Get[model.Order](view, change.Order)
+	catalog, _ := state.Content(view, a.org, change.Catalogs[0].Digest)
+	original := original{change: change, order: order, catalog: catalog, host: Name(0), file: lookup.WithTasks(view, change).Tasks[0].Content}
+	if original.text, _ = state.Content(view, a.org, original.file); !bytes.Contains(original.text, []byte(original.host)) {
+		return fmt.Errorf("the first task of %q writes no file with the name of its host", change.Description)
+	}
+	return a.eachHost(ctx, a.planned, func(tx *state.Tx, i int) error { return original.copyTo(tx, a.hosts[i]) })
+}
+
+// original is a change that is done, with what it refers to.
+type original struct {
+	change        *model.Change
+	order         *model.Order
+	catalog, text []byte
+	host, file    string // the name of its host, and the digest of text
+}
+
+func (o original) copyTo(tx *state.Tx, h *model.HostRow) error {
+	file, err := state.PutContent(tx, h.OrgID, bytes.ReplaceAll(o.text, []byte(o.host), []byte(h.Name)))
+	if err != nil {
+		return err
+	}
+	change, order := *o.change, *o.order
+	change.Catalogs = slices.Clone(change.Catalogs)
+	change.Catalogs[0].Digest, err = state.PutContent(tx, h.OrgID, bytes.ReplaceAll(o.catalog, []byte(o.file), []byte(file)))
+	counter, _ := state.Edit[model.ChangeCounter](tx, h.ID)
+	change.ID, change.HostID, change.OrderNum, change.Order = model.NewID(), h.ID, counter.Next, model.NewID()
+	order.ID, order.HostID, order.AgentID, order.ChangeID = change.Order, h.ID, agentOf(h), change.ID
+	counter.Next++
+	return errors.Join(err, state.Put(tx, &change), state.Put(tx, &order), state.Put(tx, counter))
+}
+
+// report stores what the agent of a host reports in a day. A drift ends after a day.
+func (a *Aged) report(tx *state.Tx, i int) error {
+	h := a.hosts[i]
+	err := inventory.Put(tx, h, "facter", facterOf(i, a.day))
+	if a.day%7 == 0 {
+		err = errors.Join(err, inventory.Put(tx, h, model.DocumentPackages, packagesOf(i, a.day/7)))
+	}
+	if since := (a.day + i) % 25; since < 2 {
+		drift := agents.Observation{
+			Origin: model.Origin{Application: "web", Type: model.TypeFiles, Name: "a"}, Collection: model.TypeFiles, Resource: "/etc/web/a",
+			Sequence: uint64(a.day + 1), Compliant: since == 1, At: tx.Now(), //nolint:gosec // not negative
+			Expected: json.RawMessage(`{"mode":"0644"}`), Observed: json.RawMessage(`{"mode":"0600"}`),
+		}
+		err = errors.Join(err, agents.RecordAlert(tx, agentOf(h), drift, agents.ComplianceLimits{Errors: 1000, Bytes: 1 << 20}))
+	}
+	return err
+}
+
+// Organizations creates organizations in the name of a user. Each has five hosts as those of Seed.
+func Organizations(ctx context.Context, store state.Updater, user string, count int) error {
+	for i := range count {
+		name := fmt.Sprintf("customer-%04d", i)
+		err := store.Update(ctx, func(tx *state.Tx) error {
+			creator, err := account.UserByName(tx, user)
+			if err == nil {
+				_, err = orchestrate.CreateOrganization(tx, model.Organization{Name: name}, creator.ID, false)
+			}
+			return err
+		})
+		if err == nil {
+			err = Seed(ctx, store, name, 5)
+		}
+		if err != nil {
+			return fmt.Errorf("create %s: %w", name, err)
+		}
+	}
+	return nil
+}
