@@ -120,7 +120,7 @@ func (c *call) actionResponse(tx *state.Tx, at scope, action string, result any)
 }
 
 func (c *call) world() rollout.World {
-	return rollout.World{May: ActorMay, Driver: c.srv.cfg.Machines.Driver, AgentBinary: c.srv.cfg.AgentBinary}
+	return rollout.World{May: ActorMay, Select: selectFor(c.srv.cfg.Fleet), Driver: c.srv.cfg.Machines.Driver, AgentBinary: c.srv.cfg.AgentBinary}
 }
 
 // runAction begins an action on a selection, if the caller may do it on each of its hosts.
@@ -241,14 +241,15 @@ func (at scope) mayAct(r state.Reader, h *model.HostRow, a *model.HostAction) er
 // completePlan adds to the plan of a dry run its groups and waves, and what an action found out about its selection.
 func (c *call) completePlan(plan *model.Plan) {
 	plan.Groups, plan.Adoption = orchestrate.GroupHosts(plan.Hosts), c.adoption
-	if c.rollout == nil {
-		return
+	if c.rollout != nil {
+		plan.Waves = c.rollout.Waves
+		plan.ByEnvironment = len(c.rollout.Environments) > 0
+		plan.Waves.Canary = cmp.Or(c.query.Get("canary"), c.selection.Waves.Canary)
 	}
-	plan.Waves = c.rollout.Waves
-	plan.ByEnvironment = len(c.rollout.Environments) > 0
-	plan.Waves.Canary = cmp.Or(c.query.Get("canary"), c.selection.Waves.Canary)
 	if s := c.selection; s.Selected != nil {
 		plan.Description, plan.Selected, plan.Skipped, plan.Refused = s.Description, s.Selected, s.Skipped, s.Refused
 		plan.Count, plan.LeftOut, plan.Confirm, plan.Warnings = s.Count, s.LeftOut, s.Confirm, s.Warnings
+		plan.Operations = s.Operations
 	}
+	plan.Warnings = append(plan.Warnings, c.triggerWarnings(true)...)
 }

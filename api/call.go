@@ -33,6 +33,7 @@ type call struct {
 	// Set by one step of an endpoint for the next.
 	passwordHash string         // hash of the password in the body
 	skipped      bool           // the selector of the job that was run matched no host
+	ranJob       *model.JobRow  // after its run
 	waitFor      string         // id of the host or the deletion that the response waits for
 	webhook      *webhookRun    // recorded, and run after the transaction
 	invitedTo    string         // id of the organization whose invitation the caller answers

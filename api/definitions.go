@@ -7,6 +7,7 @@ import (
 	"github.com/muster-hq/muster/api/auth"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/document"
+	"github.com/muster-hq/muster/fsm/rules/fleet"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
@@ -46,8 +47,16 @@ func orchestrationEndpoints() map[string]endpoint {
 	}.endpoints()
 	all["host.orchestrations.list"] = reading(auth.Read, marksSecrets, func(c *call, r state.Reader, at scope) (any, error) {
 		docs := []model.Orchestration{}
-		for _, row := range document.OrchestrationsOfHost(r, at.org.ID, at.host.ID) {
-			docs = append(docs, doc(c, r, at, row))
+		grouped := document.OrchestrationsOfHost(r, at.org.ID, at.host.ID)
+		for _, row := range lookup.All[model.OrchestrationRow](r, at.org.ID) {
+			concerns := slices.ContainsFunc(grouped, func(o *model.OrchestrationRow) bool { return o.ID == row.ID })
+			if row.Query != "" {
+				selected, err := c.selectHosts(r, at, row.Query) // a query that has become invalid has no hosts
+				concerns = err == nil && slices.ContainsFunc(selected.Hosts, func(h *fleet.Host) bool { return h.Row.ID == at.host.ID })
+			}
+			if concerns {
+				docs = append(docs, doc(c, r, at, row))
+			}
 		}
 		return list(docs), nil
 	})

@@ -19,7 +19,7 @@ func endpoints() map[string]endpoint {
 	for _, some := range []map[string]endpoint{
 		accountEndpoints(), oidcEndpoints(), invitationEndpoints(), organizationEndpoints(), groupEndpoints(), keyEndpoints(), settingEndpoints(), environmentEndpoints(),
 		fleetEndpoints(),
-		discoveryEndpoints(),
+		discoveryEndpoints(), orchestrationRunEndpoints(), pipelineEndpoints(),
 		sshEndpoints(),
 		tenantEndpoints(),
 		rolloutEndpoints(), actionEndpoints(), siteEndpoints(), libraryEndpoints(),

@@ -32,7 +32,7 @@ func settingImpact(c *call, r state.Reader, at scope) (any, error) {
 	if _, err := lookup.GetSetting(r, at.owner, c.params["key"], masked(c.show(at.role))); err != nil {
 		return nil, err
 	}
-	return plan.Impact(r, at.owner, c.params["key"], func(o model.Owner) (lookup.Show, bool) {
+	impact, err := plan.Impact(r, at.owner, c.params["key"], func(o model.Owner) (lookup.Show, bool) {
 		role := at.grants.role("", "")
 		switch o.Level {
 		case model.LevelEnvironment:
@@ -46,6 +46,10 @@ func settingImpact(c *call, r state.Reader, at scope) (any, error) {
 		}
 		return masked(c.show(role)), role.May(auth.Read)
 	})
+	if err == nil && at.grants.role("", "").May(auth.Read) {
+		impact.OrchestrationHandlerExecutions = c.world().Impact(r, at.owner, c.params["key"], c.caller.jobActor())
+	}
+	return impact, err
 }
 
 // masked masks all values, since the response only needs names.

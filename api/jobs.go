@@ -48,6 +48,7 @@ func ActorMay(r state.Reader, m model.JobActor, h *model.HostRow, right model.Ri
 
 // JobWorld returns the world in which jobs run with the rights that their actors have in the API.
 func JobWorld(actions rollout.World, hosts *fleet.Index) jobs.World {
+	actions.Select = selectFor(hosts)
 	return jobs.World{
 		Actions: actions,
 		May:     ActorMay,
@@ -171,10 +172,11 @@ func runJob(c *call, tx *state.Tx, at scope) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if row.Document.Query != "" {
+	if row.Document.Query != "" || row.Document.RunsProcedure() {
 		state.Admit(tx, at.org.ID)
 	}
 	c.rollout, c.selection, err = jobs.Run(tx, row.ID, c.caller.jobActor(), waves, c.jobWorld())
+	c.ranJob, _ = state.Get[model.JobRow](tx, row.ID) // it was found above
 	c.skipped = c.rollout == nil && row.Document.Query != ""
 	return spec.JobResult{Done: true}, err
 }
@@ -186,7 +188,7 @@ func awaitJob(c *call) (any, error) {
 		return spec.JobResult{Done: true, Result: model.RolloutSkipped}, nil
 	}
 	onSelection := c.rollout != nil && c.rollout.Action != nil
-	if !c.flag("wait", false) || c.waitFor == "" && !onSelection {
+	if !c.flag("wait", false) || c.waitFor == "" && !onSelection && c.ranJob.PipelineRun == "" {
 		return spec.JobResult{Done: true}, nil
 	}
 	ctx, cancel := context.WithCancel(c.req.Context())
@@ -203,6 +205,10 @@ func awaitJob(c *call) (any, error) {
 		if onSelection {
 			if now := rollout.StateOf(view, c.rollout.OrgID, c.rollout.ID); now != model.RolloutRunning {
 				return spec.JobResult{Done: true, Rollout: c.rollout.ID, Result: now}, nil
+			}
+		} else if c.ranJob.PipelineRun != "" {
+			if now, _ := rollout.PipelineStateOf(view, c.ranJob.OrgID, c.ranJob.PipelineRun); now != model.RolloutRunning {
+				return spec.JobResult{Done: true, Result: now}, nil
 			}
 		} else if !jobs.Busy(view, c.waitFor) {
 			return spec.JobResult{Done: true}, nil

@@ -40,6 +40,8 @@ type outcome struct {
 	charged string            // id of the organization whose quota the request uses
 	rollout *model.RolloutRow // of the write; nil if it changes no host
 
+	triggered []*model.RolloutRow // the runs of orchestrations that the write has started through settings
+
 	committed       bool       // the request has changed something
 	deferChanges    bool       // the write is repeated, and leaves its changes to a deferred plan
 	selection       model.Plan // what the dry run of an action found out about its hosts

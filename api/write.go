@@ -127,7 +127,7 @@ func (c *call) writeOnce(tx *state.Tx, key *idempotencyKey, mark bool) (reply, e
 	if err := c.audit(tx, at, response); err != nil {
 		return reply{}, err
 	}
-	c.warnings = append(changeWarnings(tx, at), c.machineWarnings...)
+	c.warnings = slices.Concat(changeWarnings(tx, at), c.machineWarnings, c.triggerWarnings(false))
 	return response, key.keep(tx, response, c, at)
 }
 
@@ -185,13 +185,19 @@ func (c *call) checkedWrite(tx *state.Tx, write writeFunc) (at scope, value any,
 	if err := at.checkHostLists(tx); err != nil {
 		return at, nil, err
 	}
+	if err := at.checkProcedures(tx); err != nil {
+		return at, nil, err
+	}
 	if err := c.checkPlatformWrites(tx, at); err != nil {
 		return at, nil, err
 	}
 	if err := orchestrate.CheckQuota(tx); err != nil && !c.endpoint.overQuota {
 		return at, nil, err
 	}
-	return at, value, c.beginRollout(tx, at)
+	if err := c.beginRollout(tx, at); err != nil {
+		return at, nil, err
+	}
+	return at, value, c.triggerRuns(tx, at)
 }
 
 // maxNamed is how many hosts an error lists.

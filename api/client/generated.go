@@ -363,7 +363,7 @@ func (c *Client) ListRoleSettings(ctx context.Context, org string, role string, 
 //
 // Options:
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Accepted for ComodIT's client. It has no effect, since orchestrations do not run yet.
+//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) CreateOrganizationSetting(ctx context.Context, org string, body model.Setting, opts ...Option) (model.Setting, error) {
 	return result[model.Setting](ctx, c.request("settings.create", "organization", opts, org).json(body))
 }
@@ -374,7 +374,7 @@ func (c *Client) CreateOrganizationSetting(ctx context.Context, org string, body
 //
 // Options:
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Accepted for ComodIT's client. It has no effect, since orchestrations do not run yet.
+//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) CreateDistributionSetting(ctx context.Context, org string, dist string, body model.Setting, opts ...Option) (model.Setting, error) {
 	return result[model.Setting](ctx, c.request("settings.create", "distribution", opts, org, dist).json(body))
 }
@@ -385,7 +385,7 @@ func (c *Client) CreateDistributionSetting(ctx context.Context, org string, dist
 //
 // Options:
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Accepted for ComodIT's client. It has no effect, since orchestrations do not run yet.
+//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) CreatePlatformSetting(ctx context.Context, org string, plat string, body model.Setting, opts ...Option) (model.Setting, error) {
 	return result[model.Setting](ctx, c.request("settings.create", "platform", opts, org, plat).json(body))
 }
@@ -396,7 +396,7 @@ func (c *Client) CreatePlatformSetting(ctx context.Context, org string, plat str
 //
 // Options:
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Accepted for ComodIT's client. It has no effect, since orchestrations do not run yet.
+//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) CreateEnvironmentSetting(ctx context.Context, org string, env string, body model.Setting, opts ...Option) (model.Setting, error) {
 	return result[model.Setting](ctx, c.request("settings.create", "environment", opts, org, env).json(body))
 }
@@ -407,7 +407,7 @@ func (c *Client) CreateEnvironmentSetting(ctx context.Context, org string, env s
 //
 // Options:
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Accepted for ComodIT's client. It has no effect, since orchestrations do not run yet.
+//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) CreateHostSetting(ctx context.Context, org string, env string, host string, body model.Setting, opts ...Option) (model.Setting, error) {
 	return result[model.Setting](ctx, c.request("settings.create", "host", opts, org, env, host).json(body))
 }
@@ -418,7 +418,7 @@ func (c *Client) CreateHostSetting(ctx context.Context, org string, env string, 
 //
 // Options:
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Accepted for ComodIT's client. It has no effect, since orchestrations do not run yet.
+//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) CreateApplicationContextSetting(ctx context.Context, org string, env string, host string, app string, body model.Setting, opts ...Option) (model.Setting, error) {
 	return result[model.Setting](ctx, c.request("settings.create", "context", opts, org, env, host, app).json(body))
 }
@@ -429,7 +429,7 @@ func (c *Client) CreateApplicationContextSetting(ctx context.Context, org string
 //
 // Options:
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Accepted for ComodIT's client. It has no effect, since orchestrations do not run yet.
+//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) CreatePlatformContextSetting(ctx context.Context, org string, env string, host string, body model.Setting, opts ...Option) (model.Setting, error) {
 	return result[model.Setting](ctx, c.request("settings.create", "platformcontext", opts, org, env, host).json(body))
 }
@@ -440,7 +440,7 @@ func (c *Client) CreatePlatformContextSetting(ctx context.Context, org string, e
 //
 // Options:
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Accepted for ComodIT's client. It has no effect, since orchestrations do not run yet.
+//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) CreateDistributionContextSetting(ctx context.Context, org string, env string, host string, body model.Setting, opts ...Option) (model.Setting, error) {
 	return result[model.Setting](ctx, c.request("settings.create", "distributioncontext", opts, org, env, host).json(body))
 }
@@ -451,7 +451,7 @@ func (c *Client) CreateDistributionContextSetting(ctx context.Context, org strin
 //
 // Options:
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Accepted for ComodIT's client. It has no effect, since orchestrations do not run yet.
+//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) CreateRoleSetting(ctx context.Context, org string, role string, body model.Setting, opts ...Option) (model.Setting, error) {
 	return result[model.Setting](ctx, c.request("settings.create", "role", opts, org, role).json(body))
 }
@@ -571,7 +571,7 @@ func (c *Client) GetRoleSetting(ctx context.Context, org string, role string, ke
 // Options:
 //   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Accepted for ComodIT's client. It has no effect, since orchestrations do not run yet.
+//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) UpdateOrganizationSetting(ctx context.Context, org string, key string, body model.Setting, opts ...Option) (model.Setting, error) {
 	return result[model.Setting](ctx, c.request("settings.update", "organization", opts, org, key).json(body))
 }
@@ -583,7 +583,7 @@ func (c *Client) UpdateOrganizationSetting(ctx context.Context, org string, key 
 // Options:
 //   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Accepted for ComodIT's client. It has no effect, since orchestrations do not run yet.
+//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) UpdateDistributionSetting(ctx context.Context, org string, dist string, key string, body model.Setting, opts ...Option) (model.Setting, error) {
 	return result[model.Setting](ctx, c.request("settings.update", "distribution", opts, org, dist, key).json(body))
 }
@@ -595,7 +595,7 @@ func (c *Client) UpdateDistributionSetting(ctx context.Context, org string, dist
 // Options:
 //   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Accepted for ComodIT's client. It has no effect, since orchestrations do not run yet.
+//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) UpdatePlatformSetting(ctx context.Context, org string, plat string, key string, body model.Setting, opts ...Option) (model.Setting, error) {
 	return result[model.Setting](ctx, c.request("settings.update", "platform", opts, org, plat, key).json(body))
 }
@@ -607,7 +607,7 @@ func (c *Client) UpdatePlatformSetting(ctx context.Context, org string, plat str
 // Options:
 //   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Accepted for ComodIT's client. It has no effect, since orchestrations do not run yet.
+//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) UpdateEnvironmentSetting(ctx context.Context, org string, env string, key string, body model.Setting, opts ...Option) (model.Setting, error) {
 	return result[model.Setting](ctx, c.request("settings.update", "environment", opts, org, env, key).json(body))
 }
@@ -619,7 +619,7 @@ func (c *Client) UpdateEnvironmentSetting(ctx context.Context, org string, env s
 // Options:
 //   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Accepted for ComodIT's client. It has no effect, since orchestrations do not run yet.
+//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) UpdateHostSetting(ctx context.Context, org string, env string, host string, key string, body model.Setting, opts ...Option) (model.Setting, error) {
 	return result[model.Setting](ctx, c.request("settings.update", "host", opts, org, env, host, key).json(body))
 }
@@ -631,7 +631,7 @@ func (c *Client) UpdateHostSetting(ctx context.Context, org string, env string, 
 // Options:
 //   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Accepted for ComodIT's client. It has no effect, since orchestrations do not run yet.
+//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) UpdateApplicationContextSetting(ctx context.Context, org string, env string, host string, app string, key string, body model.Setting, opts ...Option) (model.Setting, error) {
 	return result[model.Setting](ctx, c.request("settings.update", "context", opts, org, env, host, app, key).json(body))
 }
@@ -643,7 +643,7 @@ func (c *Client) UpdateApplicationContextSetting(ctx context.Context, org string
 // Options:
 //   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Accepted for ComodIT's client. It has no effect, since orchestrations do not run yet.
+//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) UpdatePlatformContextSetting(ctx context.Context, org string, env string, host string, key string, body model.Setting, opts ...Option) (model.Setting, error) {
 	return result[model.Setting](ctx, c.request("settings.update", "platformcontext", opts, org, env, host, key).json(body))
 }
@@ -655,7 +655,7 @@ func (c *Client) UpdatePlatformContextSetting(ctx context.Context, org string, e
 // Options:
 //   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Accepted for ComodIT's client. It has no effect, since orchestrations do not run yet.
+//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) UpdateDistributionContextSetting(ctx context.Context, org string, env string, host string, key string, body model.Setting, opts ...Option) (model.Setting, error) {
 	return result[model.Setting](ctx, c.request("settings.update", "distributioncontext", opts, org, env, host, key).json(body))
 }
@@ -667,7 +667,7 @@ func (c *Client) UpdateDistributionContextSetting(ctx context.Context, org strin
 // Options:
 //   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Accepted for ComodIT's client. It has no effect, since orchestrations do not run yet.
+//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) UpdateRoleSetting(ctx context.Context, org string, role string, key string, body model.Setting, opts ...Option) (model.Setting, error) {
 	return result[model.Setting](ctx, c.request("settings.update", "role", opts, org, role, key).json(body))
 }
@@ -678,7 +678,7 @@ func (c *Client) UpdateRoleSetting(ctx context.Context, org string, role string,
 //
 // Options:
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Accepted for ComodIT's client. It has no effect, since orchestrations do not run yet.
+//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) DeleteOrganizationSetting(ctx context.Context, org string, key string, opts ...Option) error {
 	return c.request("settings.delete", "organization", opts, org, key).run(ctx)
 }
@@ -689,7 +689,7 @@ func (c *Client) DeleteOrganizationSetting(ctx context.Context, org string, key 
 //
 // Options:
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Accepted for ComodIT's client. It has no effect, since orchestrations do not run yet.
+//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) DeleteDistributionSetting(ctx context.Context, org string, dist string, key string, opts ...Option) error {
 	return c.request("settings.delete", "distribution", opts, org, dist, key).run(ctx)
 }
@@ -700,7 +700,7 @@ func (c *Client) DeleteDistributionSetting(ctx context.Context, org string, dist
 //
 // Options:
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Accepted for ComodIT's client. It has no effect, since orchestrations do not run yet.
+//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) DeletePlatformSetting(ctx context.Context, org string, plat string, key string, opts ...Option) error {
 	return c.request("settings.delete", "platform", opts, org, plat, key).run(ctx)
 }
@@ -711,7 +711,7 @@ func (c *Client) DeletePlatformSetting(ctx context.Context, org string, plat str
 //
 // Options:
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Accepted for ComodIT's client. It has no effect, since orchestrations do not run yet.
+//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) DeleteEnvironmentSetting(ctx context.Context, org string, env string, key string, opts ...Option) error {
 	return c.request("settings.delete", "environment", opts, org, env, key).run(ctx)
 }
@@ -722,7 +722,7 @@ func (c *Client) DeleteEnvironmentSetting(ctx context.Context, org string, env s
 //
 // Options:
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Accepted for ComodIT's client. It has no effect, since orchestrations do not run yet.
+//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) DeleteHostSetting(ctx context.Context, org string, env string, host string, key string, opts ...Option) error {
 	return c.request("settings.delete", "host", opts, org, env, host, key).run(ctx)
 }
@@ -733,7 +733,7 @@ func (c *Client) DeleteHostSetting(ctx context.Context, org string, env string, 
 //
 // Options:
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Accepted for ComodIT's client. It has no effect, since orchestrations do not run yet.
+//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) DeleteApplicationContextSetting(ctx context.Context, org string, env string, host string, app string, key string, opts ...Option) error {
 	return c.request("settings.delete", "context", opts, org, env, host, app, key).run(ctx)
 }
@@ -744,7 +744,7 @@ func (c *Client) DeleteApplicationContextSetting(ctx context.Context, org string
 //
 // Options:
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Accepted for ComodIT's client. It has no effect, since orchestrations do not run yet.
+//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) DeletePlatformContextSetting(ctx context.Context, org string, env string, host string, key string, opts ...Option) error {
 	return c.request("settings.delete", "platformcontext", opts, org, env, host, key).run(ctx)
 }
@@ -755,7 +755,7 @@ func (c *Client) DeletePlatformContextSetting(ctx context.Context, org string, e
 //
 // Options:
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Accepted for ComodIT's client. It has no effect, since orchestrations do not run yet.
+//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) DeleteDistributionContextSetting(ctx context.Context, org string, env string, host string, key string, opts ...Option) error {
 	return c.request("settings.delete", "distributioncontext", opts, org, env, host, key).run(ctx)
 }
@@ -766,7 +766,7 @@ func (c *Client) DeleteDistributionContextSetting(ctx context.Context, org strin
 //
 // Options:
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Accepted for ComodIT's client. It has no effect, since orchestrations do not run yet.
+//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) DeleteRoleSetting(ctx context.Context, org string, role string, key string, opts ...Option) error {
 	return c.request("settings.delete", "role", opts, org, role, key).run(ctx)
 }
@@ -778,7 +778,7 @@ func (c *Client) DeleteRoleSetting(ctx context.Context, org string, role string,
 // Options:
 //   - [WithNoDelete]: Keep the settings that the body does not have.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Accepted for ComodIT's client. It has no effect, since orchestrations do not run yet.
+//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) SetOrganizationSettings(ctx context.Context, org string, body model.SettingBulk, opts ...Option) ([]model.Setting, error) {
 	return items[model.Setting](ctx, c.request("settings.bulk", "organization", opts, org).json(body))
 }
@@ -790,7 +790,7 @@ func (c *Client) SetOrganizationSettings(ctx context.Context, org string, body m
 // Options:
 //   - [WithNoDelete]: Keep the settings that the body does not have.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Accepted for ComodIT's client. It has no effect, since orchestrations do not run yet.
+//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) SetDistributionSettings(ctx context.Context, org string, dist string, body model.SettingBulk, opts ...Option) ([]model.Setting, error) {
 	return items[model.Setting](ctx, c.request("settings.bulk", "distribution", opts, org, dist).json(body))
 }
@@ -802,7 +802,7 @@ func (c *Client) SetDistributionSettings(ctx context.Context, org string, dist s
 // Options:
 //   - [WithNoDelete]: Keep the settings that the body does not have.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Accepted for ComodIT's client. It has no effect, since orchestrations do not run yet.
+//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) SetPlatformSettings(ctx context.Context, org string, plat string, body model.SettingBulk, opts ...Option) ([]model.Setting, error) {
 	return items[model.Setting](ctx, c.request("settings.bulk", "platform", opts, org, plat).json(body))
 }
@@ -814,7 +814,7 @@ func (c *Client) SetPlatformSettings(ctx context.Context, org string, plat strin
 // Options:
 //   - [WithNoDelete]: Keep the settings that the body does not have.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Accepted for ComodIT's client. It has no effect, since orchestrations do not run yet.
+//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) SetEnvironmentSettings(ctx context.Context, org string, env string, body model.SettingBulk, opts ...Option) ([]model.Setting, error) {
 	return items[model.Setting](ctx, c.request("settings.bulk", "environment", opts, org, env).json(body))
 }
@@ -826,7 +826,7 @@ func (c *Client) SetEnvironmentSettings(ctx context.Context, org string, env str
 // Options:
 //   - [WithNoDelete]: Keep the settings that the body does not have.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Accepted for ComodIT's client. It has no effect, since orchestrations do not run yet.
+//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) SetHostSettings(ctx context.Context, org string, env string, host string, body model.SettingBulk, opts ...Option) ([]model.Setting, error) {
 	return items[model.Setting](ctx, c.request("settings.bulk", "host", opts, org, env, host).json(body))
 }
@@ -838,7 +838,7 @@ func (c *Client) SetHostSettings(ctx context.Context, org string, env string, ho
 // Options:
 //   - [WithNoDelete]: Keep the settings that the body does not have.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Accepted for ComodIT's client. It has no effect, since orchestrations do not run yet.
+//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) SetApplicationContextSettings(ctx context.Context, org string, env string, host string, app string, body model.SettingBulk, opts ...Option) ([]model.Setting, error) {
 	return items[model.Setting](ctx, c.request("settings.bulk", "context", opts, org, env, host, app).json(body))
 }
@@ -850,7 +850,7 @@ func (c *Client) SetApplicationContextSettings(ctx context.Context, org string, 
 // Options:
 //   - [WithNoDelete]: Keep the settings that the body does not have.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Accepted for ComodIT's client. It has no effect, since orchestrations do not run yet.
+//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) SetPlatformContextSettings(ctx context.Context, org string, env string, host string, body model.SettingBulk, opts ...Option) ([]model.Setting, error) {
 	return items[model.Setting](ctx, c.request("settings.bulk", "platformcontext", opts, org, env, host).json(body))
 }
@@ -862,7 +862,7 @@ func (c *Client) SetPlatformContextSettings(ctx context.Context, org string, env
 // Options:
 //   - [WithNoDelete]: Keep the settings that the body does not have.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Accepted for ComodIT's client. It has no effect, since orchestrations do not run yet.
+//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) SetDistributionContextSettings(ctx context.Context, org string, env string, host string, body model.SettingBulk, opts ...Option) ([]model.Setting, error) {
 	return items[model.Setting](ctx, c.request("settings.bulk", "distributioncontext", opts, org, env, host).json(body))
 }
@@ -874,7 +874,7 @@ func (c *Client) SetDistributionContextSettings(ctx context.Context, org string,
 // Options:
 //   - [WithNoDelete]: Keep the settings that the body does not have.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Accepted for ComodIT's client. It has no effect, since orchestrations do not run yet.
+//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) SetRoleSettings(ctx context.Context, org string, role string, body model.SettingBulk, opts ...Option) ([]model.Setting, error) {
 	return items[model.Setting](ctx, c.request("settings.bulk", "role", opts, org, role).json(body))
 }
@@ -1085,7 +1085,7 @@ func (c *Client) UpdateApplicationContext(ctx context.Context, org string, env s
 // Options:
 //   - [WithPurge]: Also remove what uninstalling keeps by default.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Accepted for ComodIT's client. It has no effect, since orchestrations do not run yet.
+//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) UninstallApplication(ctx context.Context, org string, env string, host string, app string, opts ...Option) error {
 	return c.request("host.applications.delete", "", opts, org, env, host, app).run(ctx)
 }
@@ -2387,7 +2387,7 @@ func (c *Client) ListHostgroupSettings(ctx context.Context, org string, hg strin
 //
 // Options:
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Accepted for ComodIT's client. It has no effect, since orchestrations do not run yet.
+//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) CreateHostgroupSetting(ctx context.Context, org string, hg string, body model.Setting, opts ...Option) (model.Setting, error) {
 	return result[model.Setting](ctx, c.request("hostgroups.settings.create", "", opts, org, hg).json(body))
 }
@@ -2411,7 +2411,7 @@ func (c *Client) GetHostgroupSetting(ctx context.Context, org string, hg string,
 // Options:
 //   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Accepted for ComodIT's client. It has no effect, since orchestrations do not run yet.
+//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) UpdateHostgroupSetting(ctx context.Context, org string, hg string, key string, body model.Setting, opts ...Option) (model.Setting, error) {
 	return result[model.Setting](ctx, c.request("hostgroups.settings.update", "", opts, org, hg, key).json(body))
 }
@@ -2422,7 +2422,7 @@ func (c *Client) UpdateHostgroupSetting(ctx context.Context, org string, hg stri
 //
 // Options:
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Accepted for ComodIT's client. It has no effect, since orchestrations do not run yet.
+//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) DeleteHostgroupSetting(ctx context.Context, org string, hg string, key string, opts ...Option) error {
 	return c.request("hostgroups.settings.delete", "", opts, org, hg, key).run(ctx)
 }
@@ -2434,7 +2434,7 @@ func (c *Client) DeleteHostgroupSetting(ctx context.Context, org string, hg stri
 // Options:
 //   - [WithNoDelete]: Keep the settings that the body does not have.
 //   - [WithTriggerApplicationHandler]: Run the handlers of applications; true by default.
-//   - [WithTriggerOrchestrationHandler]: Accepted for ComodIT's client. It has no effect, since orchestrations do not run yet.
+//   - [WithTriggerOrchestrationHandler]: Start the orchestrations whose handlers name the setting; true by default.
 func (c *Client) SetHostgroupSettings(ctx context.Context, org string, hg string, body model.SettingBulk, opts ...Option) ([]model.Setting, error) {
 	return items[model.Setting](ctx, c.request("hostgroups.settings.bulk", "", opts, org, hg).json(body))
 }
@@ -2591,6 +2591,62 @@ func (c *Client) CloneOrchestration(ctx context.Context, org string, orch string
 	return result[model.Orchestration](ctx, c.request("orchestrations.clone", "", opts, org, orch, name))
 }
 
+// RunOrchestration starts a run of an orchestration on its hosts.
+//
+//	PUT /organizations/{org}/orchestrations/{orch}/_run
+//
+// Options:
+//   - [WithBatch]: Reach the hosts in waves of this size: a number, or a percentage such as 25%.
+//   - [WithMaxFailures]: Stop the rollout when this many hosts have failed.
+//   - [WithCanary]: Host that gets the change first, and alone.
+//   - [WithCheck]: Shell command that must succeed on each host after its work. It is repeated for up to 5 minutes.
+//   - [WithSoak]: Watch each host for this long after its check, such as 10m, and check it again.
+func (c *Client) RunOrchestration(ctx context.Context, org string, orch string, opts ...Option) (model.OrchestrationContext, error) {
+	return result[model.OrchestrationContext](ctx, c.request("orchestrations.run", "", opts, org, orch))
+}
+
+// ListOrchestrationContexts returns the last 100 runs of an orchestration, the newest first.
+//
+//	GET /organizations/{org}/orchestrations/{orch}/contexts
+func (c *Client) ListOrchestrationContexts(ctx context.Context, org string, orch string, opts ...Option) ([]model.OrchestrationContext, error) {
+	return items[model.OrchestrationContext](ctx, c.request("orchestrations.contexts.list", "", opts, org, orch))
+}
+
+// GetOrchestrationContext returns how far a run of an orchestration is.
+//
+//	GET /organizations/{org}/orchestrations/{orch}/contexts/{ctx}
+func (c *Client) GetOrchestrationContext(ctx context.Context, org string, orch string, ctx string, opts ...Option) (model.OrchestrationContext, error) {
+	return result[model.OrchestrationContext](ctx, c.request("orchestrations.contexts.show", "", opts, org, orch, ctx))
+}
+
+// PauseOrchestrationContext keeps a run of an orchestration from beginning further operations.
+//
+//	PUT /organizations/{org}/orchestrations/{orch}/contexts/{ctx}/_pause
+func (c *Client) PauseOrchestrationContext(ctx context.Context, org string, orch string, ctx string, opts ...Option) (model.OrchestrationContext, error) {
+	return result[model.OrchestrationContext](ctx, c.request("orchestrations.contexts.pause", "", opts, org, orch, ctx))
+}
+
+// CancelOrchestrationContext ends a run of an orchestration after the operations that have begun.
+//
+//	PUT /organizations/{org}/orchestrations/{orch}/contexts/{ctx}/_cancel
+func (c *Client) CancelOrchestrationContext(ctx context.Context, org string, orch string, ctx string, opts ...Option) (model.OrchestrationContext, error) {
+	return result[model.OrchestrationContext](ctx, c.request("orchestrations.contexts.cancel", "", opts, org, orch, ctx))
+}
+
+// ResumeOrchestrationContext continues a run of an orchestration that is paused.
+//
+//	PUT /organizations/{org}/orchestrations/{orch}/contexts/{ctx}/_resume
+func (c *Client) ResumeOrchestrationContext(ctx context.Context, org string, orch string, ctx string, opts ...Option) (model.OrchestrationContext, error) {
+	return result[model.OrchestrationContext](ctx, c.request("orchestrations.contexts.resume", "", opts, org, orch, ctx))
+}
+
+// RestartOrchestrationContext continues a run of an orchestration at what has failed, or without it.
+//
+//	PUT /organizations/{org}/orchestrations/{orch}/contexts/{ctx}/_restart
+func (c *Client) RestartOrchestrationContext(ctx context.Context, org string, orch string, ctx string, body model.RestartRequest, opts ...Option) (model.OrchestrationContext, error) {
+	return result[model.OrchestrationContext](ctx, c.request("orchestrations.contexts.restart", "", opts, org, orch, ctx).json(body))
+}
+
 // ListOrchestrationHandlers returns every handler that the caller may see.
 //
 //	GET /organizations/{org}/orchestrations/{orch}/handlers
@@ -2644,6 +2700,220 @@ func (c *Client) DeleteOrchestrationHandler(ctx context.Context, org string, orc
 //	GET /organizations/{org}/environments/{env}/hosts/{host}/orchestrations
 func (c *Client) ListHostOrchestrations(ctx context.Context, org string, env string, host string, opts ...Option) ([]model.Orchestration, error) {
 	return items[model.Orchestration](ctx, c.request("host.orchestrations.list", "", opts, org, env, host))
+}
+
+// RunHostOrchestration starts a run of an orchestration on one host.
+//
+//	PUT /organizations/{org}/environments/{env}/hosts/{host}/orchestrations/{orch}/_run
+//
+// Options:
+//   - [WithBatch]: Reach the hosts in waves of this size: a number, or a percentage such as 25%.
+//   - [WithMaxFailures]: Stop the rollout when this many hosts have failed.
+//   - [WithCanary]: Host that gets the change first, and alone.
+//   - [WithCheck]: Shell command that must succeed on each host after its work. It is repeated for up to 5 minutes.
+//   - [WithSoak]: Watch each host for this long after its check, such as 10m, and check it again.
+func (c *Client) RunHostOrchestration(ctx context.Context, org string, env string, host string, orch string, opts ...Option) (model.OrchestrationContext, error) {
+	return result[model.OrchestrationContext](ctx, c.request("host.orchestrations.run", "", opts, org, env, host, orch))
+}
+
+// ListPipelines returns every pipeline that the caller may see.
+//
+//	GET /organizations/{org}/pipelines
+//
+// Options:
+//   - [WithSecretOnly]: Show only secret settings.
+//   - [WithNoSecret]: Omit secret settings.
+//   - [WithObfuscate]: Mask secret values.
+func (c *Client) ListPipelines(ctx context.Context, org string, opts ...Option) ([]model.Pipeline, error) {
+	return items[model.Pipeline](ctx, c.request("pipelines.list", "", opts, org))
+}
+
+// CreatePipeline creates the pipeline in the body.
+//
+//	POST /organizations/{org}/pipelines
+func (c *Client) CreatePipeline(ctx context.Context, org string, body model.Pipeline, opts ...Option) (model.Pipeline, error) {
+	return result[model.Pipeline](ctx, c.request("pipelines.create", "", opts, org).json(body))
+}
+
+// GetPipeline returns one pipeline.
+//
+//	GET /organizations/{org}/pipelines/{pipe}
+//
+// Options:
+//   - [WithSecretOnly]: Show only secret settings.
+//   - [WithNoSecret]: Omit secret settings.
+//   - [WithObfuscate]: Mask secret values.
+func (c *Client) GetPipeline(ctx context.Context, org string, pipe string, opts ...Option) (model.Pipeline, error) {
+	return result[model.Pipeline](ctx, c.request("pipelines.show", "", opts, org, pipe))
+}
+
+// UpdatePipeline replaces the fields of one pipeline that the body has.
+//
+//	PUT /organizations/{org}/pipelines/{pipe}
+//
+// Options:
+//   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
+func (c *Client) UpdatePipeline(ctx context.Context, org string, pipe string, body model.Pipeline, opts ...Option) (model.Pipeline, error) {
+	return result[model.Pipeline](ctx, c.request("pipelines.update", "", opts, org, pipe).json(body))
+}
+
+// DeletePipeline deletes one pipeline.
+//
+//	DELETE /organizations/{org}/pipelines/{pipe}
+func (c *Client) DeletePipeline(ctx context.Context, org string, pipe string, opts ...Option) error {
+	return c.request("pipelines.delete", "", opts, org, pipe).run(ctx)
+}
+
+// ClonePipeline copies a pipeline.
+//
+//	PUT /organizations/{org}/pipelines/{pipe}/_clone
+func (c *Client) ClonePipeline(ctx context.Context, org string, pipe string, name string, opts ...Option) (model.Pipeline, error) {
+	return result[model.Pipeline](ctx, c.request("pipelines.clone", "", opts, org, pipe, name))
+}
+
+// RunPipeline starts a run of a pipeline.
+//
+//	PUT /organizations/{org}/pipelines/{pipe}/_run
+func (c *Client) RunPipeline(ctx context.Context, org string, pipe string, opts ...Option) (model.PipelineContext, error) {
+	return result[model.PipelineContext](ctx, c.request("pipelines.run", "", opts, org, pipe))
+}
+
+// ListPipelineContexts returns the last 100 runs of a pipeline, the newest first.
+//
+//	GET /organizations/{org}/pipelines/{pipe}/contexts
+func (c *Client) ListPipelineContexts(ctx context.Context, org string, pipe string, opts ...Option) ([]model.PipelineContext, error) {
+	return items[model.PipelineContext](ctx, c.request("pipelines.contexts.list", "", opts, org, pipe))
+}
+
+// GetPipelineContext returns how far a run of a pipeline is.
+//
+//	GET /organizations/{org}/pipelines/{pipe}/contexts/{ctx}
+func (c *Client) GetPipelineContext(ctx context.Context, org string, pipe string, ctx string, opts ...Option) (model.PipelineContext, error) {
+	return result[model.PipelineContext](ctx, c.request("pipelines.contexts.show", "", opts, org, pipe, ctx))
+}
+
+// PausePipelineContext keeps a run of a pipeline from beginning further operations.
+//
+//	PUT /organizations/{org}/pipelines/{pipe}/contexts/{ctx}/_pause
+func (c *Client) PausePipelineContext(ctx context.Context, org string, pipe string, ctx string, opts ...Option) (model.PipelineContext, error) {
+	return result[model.PipelineContext](ctx, c.request("pipelines.contexts.pause", "", opts, org, pipe, ctx))
+}
+
+// CancelPipelineContext ends a run of a pipeline after the operations that have begun.
+//
+//	PUT /organizations/{org}/pipelines/{pipe}/contexts/{ctx}/_cancel
+func (c *Client) CancelPipelineContext(ctx context.Context, org string, pipe string, ctx string, opts ...Option) (model.PipelineContext, error) {
+	return result[model.PipelineContext](ctx, c.request("pipelines.contexts.cancel", "", opts, org, pipe, ctx))
+}
+
+// ResumePipelineContext continues a run of a pipeline that is paused.
+//
+//	PUT /organizations/{org}/pipelines/{pipe}/contexts/{ctx}/_resume
+func (c *Client) ResumePipelineContext(ctx context.Context, org string, pipe string, ctx string, opts ...Option) (model.PipelineContext, error) {
+	return result[model.PipelineContext](ctx, c.request("pipelines.contexts.resume", "", opts, org, pipe, ctx))
+}
+
+// RestartPipelineContext continues a run of a pipeline at what has failed, or without it.
+//
+//	PUT /organizations/{org}/pipelines/{pipe}/contexts/{ctx}/_restart
+func (c *Client) RestartPipelineContext(ctx context.Context, org string, pipe string, ctx string, body model.RestartRequest, opts ...Option) (model.PipelineContext, error) {
+	return result[model.PipelineContext](ctx, c.request("pipelines.contexts.restart", "", opts, org, pipe, ctx).json(body))
+}
+
+// ListStages returns every stage that the caller may see.
+//
+//	GET /organizations/{org}/pipelines/{pipe}/stages
+//
+// Options:
+//   - [WithSecretOnly]: Show only secret settings.
+//   - [WithNoSecret]: Omit secret settings.
+//   - [WithObfuscate]: Mask secret values.
+func (c *Client) ListStages(ctx context.Context, org string, pipe string, opts ...Option) ([]model.Stage, error) {
+	return items[model.Stage](ctx, c.request("pipelines.stages.list", "", opts, org, pipe))
+}
+
+// CreateStage creates the stage in the body.
+//
+//	POST /organizations/{org}/pipelines/{pipe}/stages
+func (c *Client) CreateStage(ctx context.Context, org string, pipe string, body model.Stage, opts ...Option) (model.Stage, error) {
+	return result[model.Stage](ctx, c.request("pipelines.stages.create", "", opts, org, pipe).json(body))
+}
+
+// GetStage returns one stage.
+//
+//	GET /organizations/{org}/pipelines/{pipe}/stages/{stage}
+//
+// Options:
+//   - [WithSecretOnly]: Show only secret settings.
+//   - [WithNoSecret]: Omit secret settings.
+//   - [WithObfuscate]: Mask secret values.
+func (c *Client) GetStage(ctx context.Context, org string, pipe string, stage string, opts ...Option) (model.Stage, error) {
+	return result[model.Stage](ctx, c.request("pipelines.stages.show", "", opts, org, pipe, stage))
+}
+
+// UpdateStage replaces the fields of one stage that the body has.
+//
+//	PUT /organizations/{org}/pipelines/{pipe}/stages/{stage}
+//
+// Options:
+//   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
+func (c *Client) UpdateStage(ctx context.Context, org string, pipe string, stage string, body model.Stage, opts ...Option) (model.Stage, error) {
+	return result[model.Stage](ctx, c.request("pipelines.stages.update", "", opts, org, pipe, stage).json(body))
+}
+
+// DeleteStage deletes one stage.
+//
+//	DELETE /organizations/{org}/pipelines/{pipe}/stages/{stage}
+func (c *Client) DeleteStage(ctx context.Context, org string, pipe string, stage string, opts ...Option) error {
+	return c.request("pipelines.stages.delete", "", opts, org, pipe, stage).run(ctx)
+}
+
+// ListSteps returns every step that the caller may see.
+//
+//	GET /organizations/{org}/pipelines/{pipe}/stages/{stage}/steps
+//
+// Options:
+//   - [WithSecretOnly]: Show only secret settings.
+//   - [WithNoSecret]: Omit secret settings.
+//   - [WithObfuscate]: Mask secret values.
+func (c *Client) ListSteps(ctx context.Context, org string, pipe string, stage string, opts ...Option) ([]model.Step, error) {
+	return items[model.Step](ctx, c.request("pipelines.stages.steps.list", "", opts, org, pipe, stage))
+}
+
+// CreateStep creates the step in the body.
+//
+//	POST /organizations/{org}/pipelines/{pipe}/stages/{stage}/steps
+func (c *Client) CreateStep(ctx context.Context, org string, pipe string, stage string, body model.Step, opts ...Option) (model.Step, error) {
+	return result[model.Step](ctx, c.request("pipelines.stages.steps.create", "", opts, org, pipe, stage).json(body))
+}
+
+// GetStep returns one step.
+//
+//	GET /organizations/{org}/pipelines/{pipe}/stages/{stage}/steps/{step}
+//
+// Options:
+//   - [WithSecretOnly]: Show only secret settings.
+//   - [WithNoSecret]: Omit secret settings.
+//   - [WithObfuscate]: Mask secret values.
+func (c *Client) GetStep(ctx context.Context, org string, pipe string, stage string, step string, opts ...Option) (model.Step, error) {
+	return result[model.Step](ctx, c.request("pipelines.stages.steps.show", "", opts, org, pipe, stage, step))
+}
+
+// UpdateStep replaces the fields of one step that the body has.
+//
+//	PUT /organizations/{org}/pipelines/{pipe}/stages/{stage}/steps/{step}
+//
+// Options:
+//   - [WithForce]: Apply everything that the write concerns to its hosts, even if nothing differs.
+func (c *Client) UpdateStep(ctx context.Context, org string, pipe string, stage string, step string, body model.Step, opts ...Option) (model.Step, error) {
+	return result[model.Step](ctx, c.request("pipelines.stages.steps.update", "", opts, org, pipe, stage, step).json(body))
+}
+
+// DeleteStep deletes one step.
+//
+//	DELETE /organizations/{org}/pipelines/{pipe}/stages/{stage}/steps/{step}
+func (c *Client) DeleteStep(ctx context.Context, org string, pipe string, stage string, step string, opts ...Option) error {
+	return c.request("pipelines.stages.steps.delete", "", opts, org, pipe, stage, step).run(ctx)
 }
 
 // ListWebhooks returns every webhook that the caller may see.

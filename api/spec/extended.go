@@ -1,6 +1,7 @@
 package spec
 
 import (
+	"reflect"
 	"slices"
 
 	"github.com/muster-hq/muster/fsm/model"
@@ -67,34 +68,47 @@ func extendedOrchestrations() []Row {
 		{Name: "orchestrations.clone", Method: PUT, Path: "{O}/orchestrations/{orch}/_clone", Status: 200,
 			Response: jsonOf[model.Orchestration](), Query: cloneParams(),
 			Func: "CloneOrchestration", Doc: "copies an orchestration."},
-		{Name: "orchestrations.run", Method: PUT, Path: "{O}/orchestrations/{orch}/_run", Status: Planned},
-	}, runRows("{O}/orchestrations/{orch}/contexts/", "orchestrations.contexts"), typeRows("orchestrationhandler", objects{}), []Row{
+		{Name: "orchestrations.run", Method: PUT, Path: "{O}/orchestrations/{orch}/_run", Status: 200,
+			Response: jsonOf[model.OrchestrationContext](), Query: waveParams(),
+			Func: "RunOrchestration", Doc: "starts a run of an orchestration on its hosts."},
+	}, runRows[model.OrchestrationContext]("{O}/orchestrations/{orch}/contexts/", "orchestrations.contexts", "an orchestration"), typeRows("orchestrationhandler", objects{}), []Row{
 		{Name: "host.orchestrations.list", Method: GET, Path: "{H}/orchestrations", Status: 200, Response: listOf[model.Orchestration](),
 			Func: "ListHostOrchestrations", Doc: "returns the orchestrations that concern a host."},
-		{Name: "host.orchestrations.run", Method: PUT, Path: "{H}/orchestrations/{orch}/_run", Status: Planned},
+		{Name: "host.orchestrations.run", Method: PUT, Path: "{H}/orchestrations/{orch}/_run", Status: 200,
+			Response: jsonOf[model.OrchestrationContext](), Query: waveParams(),
+			Func: "RunHostOrchestration", Doc: "starts a run of an orchestration on one host."},
 	})
 }
 
-// runRows returns the routes for the runs of a pipeline or orchestration.
-func runRows(collection, route string) []Row {
-	one := collection + "{ctx}"
+// runRows returns the routes for the runs of a pipeline or orchestration, whose document is T.
+func runRows[T any](collection, route, of string) []Row {
+	one, noun, doc := collection+"{ctx}", reflect.TypeFor[T]().Name(), jsonOf[T]()
 	return []Row{
-		{Name: route + ".list", Method: GET, Path: collection, Status: Planned},
-		{Name: route + ".show", Method: GET, Path: one, Status: Planned},
-		{Name: route + ".pause", Method: PUT, Path: one + "/_pause", Status: Planned},
-		{Name: route + ".cancel", Method: PUT, Path: one + "/_cancel", Status: Planned},
-		{Name: route + ".resume", Method: PUT, Path: one + "/_resume", Status: Planned},
-		{Name: route + ".restart", Method: PUT, Path: one + "/_restart", Status: Planned},
+		{Name: route + ".list", Method: GET, Path: collection, Status: 200, Response: listOf[T](),
+			Func: "List" + noun + "s", Doc: "returns the last 100 runs of " + of + ", the newest first."},
+		{Name: route + ".show", Method: GET, Path: one, Status: 200, Response: doc,
+			Func: "Get" + noun, Doc: "returns how far a run of " + of + " is."},
+		{Name: route + ".pause", Method: PUT, Path: one + "/_pause", Status: 200, Response: doc,
+			Func: "Pause" + noun, Doc: "keeps a run of " + of + " from beginning further operations."},
+		{Name: route + ".cancel", Method: PUT, Path: one + "/_cancel", Status: 200, Response: doc,
+			Func: "Cancel" + noun, Doc: "ends a run of " + of + " after the operations that have begun."},
+		{Name: route + ".resume", Method: PUT, Path: one + "/_resume", Status: 200, Response: doc,
+			Func: "Resume" + noun, Doc: "continues a run of " + of + " that is paused."},
+		{Name: route + ".restart", Method: PUT, Path: one + "/_restart", Status: 200, Body: jsonOf[model.RestartRequest](), Response: doc,
+			Func: "Restart" + noun, Doc: "continues a run of " + of + " at what has failed, or without it."},
 	}
 }
 
 func extendedPipelines() []Row {
-	return slices.Concat(objects{collection: "{O}/pipelines/", route: "pipelines", param: "pipe"}.rows(), []Row{
-		{Name: "pipelines.clone", Method: PUT, Path: "{O}/pipelines/{pipe}/_clone", Status: Planned},
-		{Name: "pipelines.run", Method: PUT, Path: "{O}/pipelines/{pipe}/_run", Status: Planned},
-	}, runRows("{O}/pipelines/{pipe}/contexts/", "pipelines.contexts"),
-		objects{collection: "{O}/pipelines/{pipe}/stages/", route: "pipelines.stages", param: "stage"}.rows(),
-		objects{collection: "{O}/pipelines/{pipe}/stages/{stage}/steps/", route: "pipelines.stages.steps", param: "step"}.rows())
+	const stages = "{O}/pipelines/{pipe}/stages/"
+	return slices.Concat(typeRows("pipeline", objects{}), []Row{
+		{Name: "pipelines.clone", Method: PUT, Path: "{O}/pipelines/{pipe}/_clone", Status: 200, Response: jsonOf[model.Pipeline](), Query: cloneParams(),
+			Func: "ClonePipeline", Doc: "copies a pipeline."},
+		{Name: "pipelines.run", Method: PUT, Path: "{O}/pipelines/{pipe}/_run", Status: 200, Response: jsonOf[model.PipelineContext](),
+			Func: "RunPipeline", Doc: "starts a run of a pipeline."},
+	}, runRows[model.PipelineContext]("{O}/pipelines/{pipe}/contexts/", "pipelines.contexts", "a pipeline"),
+		objects{collection: stages, route: "pipelines.stages", param: "stage", noun: "Stage", title: "stage", doc: reflect.TypeFor[model.Stage]()}.rows(),
+		objects{collection: stages + "{stage}/steps/", route: "pipelines.stages.steps", param: "step", noun: "Step", title: "step", doc: reflect.TypeFor[model.Step]()}.rows())
 }
 
 func extendedWebhooks() []Row {

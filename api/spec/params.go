@@ -85,6 +85,7 @@ func (r Route) PathParams() []Param {
 		"param": "Name of the parameter.", "svc": "Name of the service.", "pkg": "Name of the package.", "tree": "Name of the tree.",
 		"type": "Collection of the resource, such as files.", "coll": "Collection of the sensor, such as hosts.", "sensor": "Name of the sensor.",
 		"num": "Number of the change.", "rollout": "ID of the rollout.", "flavor": "Name of the flavor.", "run": "ID of the run.",
+		"ctx": "ID of the run.", "stage": "Name of the stage.", "step": "Name of the step.",
 		"command": "Name of the inventory command.", "design": "Name of the design document.", "view": "Name of the view.",
 		"uuid": "ID or name of the application.", "token": "Secret of the link.", "link": "Secret of the machine's installer.", "status": "What the installer reports: started, step, question, done or failed.",
 	}
@@ -126,7 +127,7 @@ func secretParams(more ...Param) []Param {
 func triggerParams(more ...Param) []Param {
 	return append(more,
 		param[bool]("trigger_application_handler", "Run the handlers of applications; true by default."),
-		param[bool]("trigger_orchestration_handler", "Accepted for ComodIT's client. It has no effect, since orchestrations do not run yet."))
+		param[bool]("trigger_orchestration_handler", "Start the orchestrations whose handlers name the setting; true by default."))
 }
 
 // periodParams returns the parameters that select a period.

@@ -52,6 +52,7 @@ func operationsByType(maker model.JobActor) map[string]operations {
 			_, err := orchestrate.PutOrchestrationHandler(tx, orgID, ownerID, "", doc)
 			return "", err
 		}},
+		"pipeline": organizationOperations(lookup.All[model.PipelineRow], document.Pipeline, orchestrate.CreatePipeline),
 		"job": organizationOperations(jobs.List, jobDoc, func(tx *state.Tx, orgID string, doc model.Job) (*model.JobRow, error) {
 			return &model.JobRow{}, jobs.Import(tx, orgID, doc, maker)
 		}),

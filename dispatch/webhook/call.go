@@ -69,6 +69,17 @@ func (s *Sender) Run(ctx context.Context, w *model.Webhook, id string) (res mode
 	}
 }
 
+// RunOnce is like Run, but makes one attempt. Its record has an error unless the answer was 2xx. Call it on a new Sender, since net/http may
+// repeat a request on a connection that it has used before.
+func (s *Sender) RunOnce(ctx context.Context, w *model.Webhook, id string) model.DeliveryRecord {
+	rec, _, _ := s.attempt(ctx, w, id) // the record has the error
+	rec.ID, rec.Kind, rec.Attempt = id, model.DeliveryRun, 1
+	if rec.Error == "" && rec.Status < http.StatusOK {
+		rec.Error = fmt.Sprintf("status %d", rec.Status)
+	}
+	return rec
+}
+
 // retryable reports whether another attempt may succeed.
 func retryable(status int, failed error) bool {
 	var forbidden *egress.ForbiddenError

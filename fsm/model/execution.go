@@ -103,6 +103,7 @@ type ExecutionSpec struct {
 	Kind    string          `json:"kind"`              // selects the agent's executor
 	Payload json.RawMessage `json:"-"`                 // for the executor
 	Content string          `json:"content,omitempty"` // digest of a content for the executor
+	On      string          `json:"on,omitempty"`      // id of the host that runs it, if the turn is another's
 	Limit   time.Duration   `json:"limit"`             // how long it may run
 	Expires time.Duration   `json:"expires"`           // how long the agent has to begin it, and to report after Limit
 
@@ -133,6 +134,9 @@ type ExecutionRow struct {
 	Output     string    `json:"output,omitempty"`     // digest of the masked and escaped output
 	OutputSize int       `json:"outputSize,omitempty"` // in bytes; it stays when the output is deleted
 }
+
+// RunsOn returns the id of the host whose agent does the execution.
+func (e *ExecutionRow) RunsOn() string { return cmp.Or(e.On, e.HostID) }
 
 // Deadline returns when an open execution is given up.
 func (e *ExecutionRow) Deadline() time.Time {
@@ -187,7 +191,7 @@ type RolloutOutput struct {
 // OutputGroup is a result that hosts have in common.
 type OutputGroup struct {
 	ID         string       `json:"id"`             // the same for equal results
-	Step       string       `json:"step,omitempty"` // what ran: command or check
+	Step       string       `json:"step,omitempty"` // what ran: command or check; in an orchestration with the number of the operation
 	State      RolloutState `json:"state"`
 	ExitStatus *int         `json:"exitStatus,omitempty"` // absent unless the program has ended by itself
 	Reason     string       `json:"reason,omitempty"`     // why it failed, waits or did not run

@@ -25,6 +25,9 @@ const (
 	JobOffHost        JobAction = "POWEROFF_HOST"
 	JobRebuildHost    JobAction = "REBUILD_HOST" // apply the whole expected state again
 	JobRunHandler     JobAction = "RUN_HANDLER"  // the input continues with applications/APP/handlers/NAME
+
+	JobRunOrchestration JobAction = "RUN_ORCHESTRATION" // the input is organizations/ORG/orchestrations/NAME
+	JobRunPipeline      JobAction = "RUN_PIPELINE"      // the input is organizations/ORG/pipelines/NAME
 )
 
 // Job is the document of contract section 3.6: an action that runs once at a date, or repeatedly by a cron expression.
@@ -38,7 +41,7 @@ type Job struct {
 	Cron         string          `json:"cron"`      // when it runs, as a cron expression
 	Date         string          `json:"date"`      // when it runs, once
 	Action       string          `json:"action"`    // what it does
-	Input        string          `json:"input"`     // path of the host that it acts on
+	Input        string          `json:"input"`     // path of the host that it acts on, or of what it runs
 	Operation    json.RawMessage `json:"operation"` // an object, stored as given
 
 	// A job with a selector has no input. It runs an action of ActionDefinition as a rollout. Not in the contract.
@@ -150,9 +153,13 @@ func (j *Job) Validate() error {
 	case CheckName("action", j.Action) != nil:
 		c.check(CheckName("action", j.Action))
 	}
+	var t JobTarget
 	if j.Input != "" {
-		_, err := ParseJobInput(j.Input)
+		t, err = ParseJobInput(j.Input)
 		c.check(err)
+	}
+	if action := JobAction(j.Action); (action == JobRunOrchestration) != (t.Orchestration != "") || (action == JobRunPipeline) != (t.Pipeline != "") {
+		c.fail("%s takes the input organizations/ORG/orchestrations/NAME, %s takes organizations/ORG/pipelines/NAME, and no other action does", JobRunOrchestration, JobRunPipeline)
 	}
 	j.validateSelection(&c)
 	return c.err()
@@ -181,22 +188,31 @@ func (j *Job) validateSelection(c *checker) {
 	}
 }
 
+// RunsProcedure reports whether the job runs an orchestration or a pipeline.
+func (j *Job) RunsProcedure() bool {
+	return JobAction(j.Action) == JobRunOrchestration || JobAction(j.Action) == JobRunPipeline
+}
+
 // Waves returns how the job reaches its hosts. The canary is a name.
 func (j *Job) Waves() Waves {
 	return Waves{Batch: j.Batch, MaxFailures: j.MaxFailures, Canary: j.Canary, Check: j.Check, Soak: j.Soak}
 }
 
 // JobTarget is the target in a job's input.
-type JobTarget struct{ Organization, Environment, Host, Application, Handler string }
+type JobTarget struct{ Organization, Environment, Host, Application, Handler, Orchestration, Pipeline string }
 
 // ParseJobInput parses the path of a job's target: organizations/O/environments/E/hosts/H, optionally followed by
-// applications/A/handlers/N. Errors are Invalid.
+// applications/A/handlers/N; or organizations/O/orchestrations/N; or organizations/O/pipelines/N. Errors are Invalid.
 func ParseJobInput(input string) (JobTarget, error) {
 	var t JobTarget
 	parts := strings.Split(strings.Trim(input, "/"), "/")
 	words := []string{"organizations", "environments", "hosts", "applications", "handlers"}
 	into := []*string{&t.Organization, &t.Environment, &t.Host, &t.Application, &t.Handler}
 	ok := len(parts) == 6 || len(parts) == 10
+	if len(parts) == 4 {
+		words[1], into[1] = parts[2], map[string]*string{"orchestrations": &t.Orchestration, "pipelines": &t.Pipeline}[parts[2]]
+		ok = into[1] != nil
+	}
 	for i := 0; ok && i < len(parts); i += 2 {
 		ok = parts[i] == words[i/2] && parts[i+1] != ""
 		*into[i/2] = parts[i+1]
@@ -209,6 +225,12 @@ func ParseJobInput(input string) (JobTarget, error) {
 
 // String returns the path for ParseJobInput.
 func (t JobTarget) String() string {
+	switch {
+	case t.Orchestration != "":
+		return "organizations/" + t.Organization + "/orchestrations/" + t.Orchestration
+	case t.Pipeline != "":
+		return "organizations/" + t.Organization + "/pipelines/" + t.Pipeline
+	}
 	s := "organizations/" + t.Organization + "/environments/" + t.Environment + "/hosts/" + t.Host
 	if t.Application == "" {
 		return s
@@ -234,6 +256,8 @@ type JobRow struct {
 	Runs     int       `json:"runs,omitempty"`
 	Rollout  string    `json:"rollout,omitempty"` // id of the rollout that it began last
 	Skipped  bool      `json:"skipped,omitempty"` // no host matched in the last run
+
+	PipelineRun string `json:"pipelineRun,omitempty"` // id of the run of a pipeline that it began last
 }
 
 // Table names the table of jobs.

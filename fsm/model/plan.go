@@ -31,6 +31,9 @@ type Plan struct {
 	Refused     []PlanGroup `json:"refused,omitempty"`  // hosts on which it would fail
 	Confirm     bool        `json:"confirm,omitempty"`  // the selector may match other hosts than meant
 	Warnings    []string    `json:"warnings,omitempty"` // about the selector
+
+	// Operations has what an orchestration or a pipeline would do, for the first hosts of each step.
+	Operations []PlanOperations `json:"operations,omitempty"`
 }
 
 // PlanGroup is what a plan says about several hosts alike.

@@ -59,6 +59,8 @@ type RolloutRow struct {
 	Unlisted int         `json:"unlisted,omitempty"` // how many of them have no row yet
 	Subjects []string    `json:"subjects,omitempty"` // what it writes on each host: see HostAction.Subjects
 
+	Orchestration *OrchestrationRun `json:"orchestration,omitempty"` // if its action is the run of one
+
 	Replaces   string   `json:"replaces,omitempty"` // id of the rollout that it corrects or reverts
 	Reverts    bool     `json:"reverts,omitempty"`
 	ReplacedBy string   `json:"replacedBy,omitempty"`
@@ -100,10 +102,14 @@ func (r *RolloutRow) Key() string { return RolloutKey(r.OrgID, r.ID) }
 
 // Ranges returns the rollouts of the organization, and the active ones.
 func (r *RolloutRow) Ranges() []string {
+	ranges := []string{ObjectsOf(r.OrgID)}
 	if r.Active {
-		return []string{ObjectsOf(r.OrgID), ActiveRollouts, ActiveRolloutsOf(r.OrgID)}
+		ranges = append(ranges, ActiveRollouts, ActiveRolloutsOf(r.OrgID))
 	}
-	return []string{ObjectsOf(r.OrgID)}
+	if r.Orchestration != nil {
+		ranges = append(ranges, RunsOf(r.Orchestration.ID))
+	}
+	return ranges
 }
 
 // Parent returns the organization.
@@ -164,6 +170,7 @@ type RolloutHostRow struct {
 	Linked   bool   `json:"linked,omitempty"`   // it was not selected, but its settings link to a selected host
 	Follows  bool   `json:"follows,omitempty"`  // its turn only releases the changes that links have caused
 	Destroys string `json:"destroys,omitempty"` // id of the instance whose machine its turn destroys
+	Turn     *Turn  `json:"turn,omitempty"`     // only in the run of an orchestration
 }
 
 // Table names the table of hosts in rollouts.

@@ -327,7 +327,7 @@ type ApplicationSetting struct {
 type SettingImpact struct {
 	SettingHandlerContexts         []SettingHandlerContext `json:"settingHandlerContexts"`        // the handlers that would run, by application
 	OtherResources                 []string                `json:"otherResources"`                // paths, such as organizations/o/settings/k, or those of rendered files
-	OrchestrationHandlerExecutions []struct{}              `json:"orchestrationHandlerExecution"` // always empty
+	OrchestrationHandlerExecutions []OrchestrationImpact   `json:"orchestrationHandlerExecution"` // the orchestrations that would start
 	PackageResources               []string                `json:"packageResources"`              // always empty
 	ModuleResources                []string                `json:"rpmModuleResources"`            // always empty
 	NoAccessToAllResources         bool                    `json:"noAccessToAllResources"`        // something is hidden from the caller; not in the contract

@@ -75,7 +75,7 @@ func Types() []Type {
 	return []Type{
 		userType(), organizationType(), applicationKeyType(), applicationType(), rpmModuleType(), gitType(), distributionType(), platformType(),
 		environmentType(), hostType(), contextType(), platformContextType(), distributionContextType(), hostgroupType(), orchestrationType(),
-		orchestrationHandlerType(), jobType(), webhookType(), notificationType(), roleType(),
+		orchestrationHandlerType(), jobType(), webhookType(), notificationType(), roleType(), pipelineType(),
 	}
 }
 
@@ -266,7 +266,7 @@ func orchestrationType() Type {
 		Name: "orchestration", Title: "orchestration", Owner: "organization", Path: "orchestrations", Route: "orchestrations", Param: "orch", NameField: "name",
 		New: func() any { return &Orchestration{} },
 		Command: Command{
-			Noun: "orchestration", Argument: "ORCHESTRATION", Summary: "Orchestrations: operations over host groups, as stored definitions; they cannot be run yet",
+			Noun: "orchestration", Argument: "ORCHESTRATION", Summary: "Orchestrations: operations that hosts do, one host after the other",
 			Example: "  muster rollout orchestration create roll -f roll.yaml -O acme\n  muster rollout orchestration clone roll roll2",
 			Columns: []Column{{"NAME", "name"}, {"OPERATIONS", "applicationsOperations"}, {"GROUPS", "orderedHostGroup"}, {"DESCRIPTION", "description"}},
 			Flags:   []Flag{descriptionFlag()},
@@ -283,6 +283,19 @@ func orchestrationHandlerType() Type {
 			Example: "  muster rollout orchestration handler create on-port --orchestration roll -f handler.yaml",
 			Columns: []Column{{"NAME", "name"}, {"TRIGGERS", "triggers"}},
 			Flags:   []Flag{{Name: "trigger", Field: "triggers", Help: "key of a setting; may be repeated", List: true}},
+		},
+	}
+}
+
+func pipelineType() Type {
+	return Type{
+		Name: "pipeline", Title: "pipeline", Owner: "organization", Path: "pipelines", Route: "pipelines", Param: "pipe", NameField: "name",
+		New: func() any { return &Pipeline{} },
+		Command: Command{
+			Noun: "pipeline", Argument: "PIPELINE", Summary: "Pipelines: orchestrations and webhooks, one after the other",
+			Example: "  muster rollout pipeline create release -f release.yaml -O acme",
+			Columns: []Column{{"NAME", "name"}, {"STAGES", "stages"}, {"DESCRIPTION", "description"}},
+			Flags:   []Flag{descriptionFlag()},
 		},
 	}
 }

@@ -28,7 +28,7 @@ const RestoredFailure = "interrupted: the cluster was restored or began a new ep
 // StartExecution offers an execution to the agent of a running host, and makes the host's turn await it. It replaces an earlier one with
 // the same name. The caller stores row. Error: Conflict if the host has no agent.
 func StartExecution(tx *state.Tx, row *model.RolloutHostRow, e model.ExecutionSpec) error {
-	a, ok := state.Find[model.Agent](tx.Untracked(), model.AgentOfHost(row.HostID)) // Overdue notices its deletion
+	a, ok := state.Find[model.Agent](tx.Untracked(), model.AgentOfHost(cmp.Or(e.On, row.HostID))) // Overdue notices its deletion
 	if !ok {
 		return model.Errorf(model.Conflict, "the host has no agent")
 	}
@@ -222,7 +222,7 @@ func ExecutionState(e *model.ExecutionRow) model.RolloutState {
 
 // ExecutionWaits returns why an open execution is not done yet.
 func ExecutionWaits(r state.Reader, e *model.ExecutionRow) string {
-	why := HostWaits(r, e.HostID)
+	why := HostWaits(r, e.RunsOn())
 	switch {
 	case e.Token != "" && why != "":
 		return why + "; it had begun the " + e.Name

@@ -110,6 +110,11 @@ func settle(tx *state.Tx, row *model.RolloutHostRow, result model.RolloutState, 
 
 // EndRolloutHost stores the result of a host in a rollout. A host that has done its work keeps running until the rollout's check has passed.
 func EndRolloutHost(tx *state.Tx, row *model.RolloutHostRow, result model.RolloutState, reason string) error {
+	if row.Turn != nil {
+		if result, reason = endOperation(tx, row, result, reason); result == model.RolloutRunning {
+			return state.Put(tx, row)
+		}
+	}
 	if result == model.RolloutSucceeded && row.State == model.RolloutRunning && row.Check != model.CheckPassed && row.Check != model.CheckSkipped {
 		if ro, ok := state.Get[model.RolloutRow](tx.Untracked(), row.Rollout); ok && ro.Waves.Verifies() {
 			row.Check, row.SoakEnds = model.CheckDue, time.Time{}

@@ -145,7 +145,7 @@ func installs(r state.Reader, i *model.InstanceRow) bool {
 func OrchestrationsOfHost(r state.Reader, orgID, hostID string) []*model.OrchestrationRow {
 	var out []*model.OrchestrationRow
 	for _, g := range lookup.HostgroupsOf(r, hostID) {
-		for _, o := range state.List[model.OrchestrationRow](r, model.OrchestrationsNaming(g.ID)) {
+		for _, o := range state.List[model.OrchestrationRow](r, model.Naming(g.ID)) {
 			if o.OrgID == orgID && !slices.ContainsFunc(out, func(have *model.OrchestrationRow) bool { return have.ID == o.ID }) {
 				out = append(out, o)
 			}
@@ -158,12 +158,10 @@ func OrchestrationsOfHost(r state.Reader, orgID, hostID string) []*model.Orchest
 func Orchestration(r state.Reader, o *model.OrchestrationRow, show lookup.Show, may func(*model.HostRow) bool) model.Orchestration {
 	doc := model.Orchestration{
 		UUID: o.ID, Version: o.Version, Name: o.Name, Description: o.Description, Organization: lookup.OrganizationName(r, o.OrgID),
-		Operations: []model.Operation{}, Hostgroups: []model.OrderedHostgroup{},
+		Operations: []model.Operation{}, Hostgroups: []model.OrderedHostgroup{}, Query: o.Query, Waves: o.Waves,
 	}
 	for i, op := range o.Operations {
-		doc.Operations = append(doc.Operations, model.Operation{
-			Position: i, Application: lookup.ApplicationName(r, op.AppID), Handler: op.Handler, ServiceAction: op.ServiceAction,
-		})
+		doc.Operations = append(doc.Operations, op.Document(i, lookup.ApplicationName(r, op.AppID)))
 	}
 	for i, id := range o.Hostgroups {
 		if g, ok := state.Get[model.HostgroupRow](r, id); ok {

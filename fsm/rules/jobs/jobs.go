@@ -31,6 +31,10 @@ func Doc(r state.Reader, j *model.JobRow) model.Job {
 		doc.LastResult = model.RolloutFailed
 	case j.Skipped:
 		doc.LastResult = model.RolloutSkipped
+	case j.PipelineRun != "":
+		if doc.LastResult, _ = rollout.PipelineStateOf(state.Committed(r), j.OrgID, j.PipelineRun); doc.LastResult == model.RolloutFailed {
+			doc.LastError = "run " + j.PipelineRun + " of its pipeline has failed"
+		}
 	case j.Rollout != "":
 		doc.LastResult = rollout.StateOf(state.Committed(r), j.OrgID, j.Rollout)
 		if doc.LastResult == model.RolloutFailed || doc.LastResult == model.RolloutStopped {

@@ -133,14 +133,20 @@ func Run(tx *state.Tx, id string, actor model.JobActor, waves model.Waves, w Wor
 
 // run does the action of a job, and notes its rollout in j.
 func (w World) run(tx *state.Tx, j *model.JobRow, actor model.JobActor, waves model.Waves) (ro *model.RolloutRow, found model.Plan, err error) {
-	if j.Document.Query != "" {
+	switch {
+	case j.Document.Query != "":
 		ro, found, err = w.runOnSelection(tx, j, actor, waves)
-	} else {
+	case j.Document.RunsProcedure():
+		ro, found, err = w.runProcedure(tx, j, actor, waves)
+	default:
 		ro, err = w.runOnInput(tx, j, actor, waves)
 	}
 	j.Rollout, j.Skipped = "", ro == nil && j.Document.Query != ""
 	if ro != nil {
 		j.Rollout = ro.ID
+	}
+	if model.JobAction(j.Document.Action) != model.JobRunPipeline {
+		j.PipelineRun = ""
 	}
 	return ro, found, err
 }

@@ -46,7 +46,12 @@ func Check(tx *state.Tx, j *model.JobRow, w World) error {
 			return err
 		}
 	}
-	if j.Document.Query == "" || existed && sameWork(&old.Document, &j.Document) {
+	switch {
+	case existed && sameWork(&old.Document, &j.Document):
+		return nil
+	case j.Document.RunsProcedure():
+		return w.checkProcedure(tx, j)
+	case j.Document.Query == "":
 		return nil
 	}
 	req, selected, err := w.selectHosts(tx, j, j.Actor)

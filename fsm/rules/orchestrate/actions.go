@@ -42,8 +42,8 @@ func ApplyFile(tx *state.Tx, orgID, hostID, appName, file string) (*model.Change
 	return QueueChange(tx, hostID, plan.ApplyResource(tx, ctx, f))
 }
 
-// RunServiceAction queues an action on a service: restart, update, enable or disable. The last two also set the override of the
-// application on the host, so that the next full apply does not undo them.
+// RunServiceAction queues an action on a service: start, stop, restart, reload, update, enable or disable. The last two also set the
+// override of the application on the host, so that the next full apply does not undo them.
 // Errors: NotFound, Invalid (the action), Conflict (the host has no instance).
 func RunServiceAction(tx *state.Tx, orgID, hostID, appName, service, verb string) (*model.Change, error) {
 	ctx, app, err := provisionedContext(tx, orgID, hostID, appName)
@@ -57,6 +57,10 @@ func RunServiceAction(tx *state.Tx, orgID, hostID, appName, service, verb string
 	switch verb {
 	case "restart":
 		return QueueChange(tx, hostID, plan.RestartService(tx, ctx, s))
+	case "reload":
+		return QueueChange(tx, hostID, plan.ReloadService(tx, ctx, s))
+	case "start", "stop":
+		return QueueChange(tx, hostID, plan.RunService(tx, ctx, s, verb == "start"))
 	case "update":
 	case "enable", "disable":
 		ctx, _ = state.Edit[model.ContextRow](tx, ctx.ID)
@@ -72,7 +76,7 @@ func RunServiceAction(tx *state.Tx, orgID, hostID, appName, service, verb string
 			}
 		}
 	default:
-		return nil, model.Errorf(model.Invalid, "action %q on a service: use restart, update, enable or disable", verb)
+		return nil, model.Errorf(model.Invalid, "action %q on a service: use start, stop, restart, reload, update, enable or disable", verb)
 	}
 	return QueueChange(tx, hostID, plan.ApplyResource(tx, ctx, s))
 }

@@ -357,6 +357,9 @@ func (k StoredType[T, D, P]) Delete(tx *state.Tx, orgID, ownerID, name string) e
 	if err != nil {
 		return err
 	}
+	if err := checkNotInPipeline(tx, P(row).Key(), lookup.Title[T, P](), name); err != nil {
+		return err
+	}
 	state.Delete[T, P](tx, P(row).Key())
 	return nil
 }

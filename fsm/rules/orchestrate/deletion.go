@@ -65,7 +65,7 @@ func dependentsByTable() map[string][]dependents {
 	add(false, org, &model.RunRow{}, &model.DesignRow{})
 	add(false, (*model.RunRow)(nil).Table(), &model.RunAnswers{})
 	add(false, org, &model.MachineTimeline{}, &model.SiteRow{}, &model.HostSessionRow{})
-	add(false, org, deferred, &model.RolloutRow{})
+	add(false, org, deferred, &model.RolloutRow{}, &model.PipelineRunRow{})
 	add(false, (*model.RolloutRow)(nil).Table(), &model.ExecutionRow{}, &model.RolloutHostRow{})
 	add(true, deferred.Table(), &model.DeferredProgress{})
 	add(true, org, &model.DeferredCounter{}, &model.QuotaRow{}, &model.MailRow{}, &model.OrgKey{})

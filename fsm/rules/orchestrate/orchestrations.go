@@ -22,55 +22,59 @@ func CreateOrchestration(tx *state.Tx, orgID string, doc model.Orchestration) (*
 
 // putOrchestration validates a document and stores it in the row.
 func putOrchestration(tx *state.Tx, o *model.OrchestrationRow, doc model.Orchestration) error {
+	if err := doc.Validate(); err != nil {
+		return err
+	}
 	if doc.Name != o.Name {
 		o.Name = doc.Name
 		if err := checkNameFree(tx, o); err != nil {
 			return err
 		}
 	}
-	ops := slices.Clone(doc.Operations)
-	slices.SortStableFunc(ops, func(a, b model.Operation) int { return cmp.Compare(a.Position, b.Position) })
-	o.Operations, o.Hostgroups = nil, nil
-	for i, op := range ops {
+	o.Operations = nil
+	for i, op := range doc.OrderedOperations() {
 		row, err := operationRow(tx, o.OrgID, i, op)
 		if err != nil {
 			return err
 		}
 		o.Operations = append(o.Operations, row)
 	}
-	groups := slices.Clone(doc.Hostgroups)
-	slices.SortStableFunc(groups, func(a, b model.OrderedHostgroup) int { return cmp.Compare(a.Position, b.Position) })
-	for _, g := range groups {
-		row, err := lookup.ByName[model.HostgroupRow](tx, o.OrgID, g.Hostgroup.Name)
-		if err != nil {
-			return model.Errorf(model.Invalid, "orderedHostGroup names %q, which does not exist: create the host group first", g.Hostgroup.Name)
-		}
-		if slices.Contains(o.Hostgroups, row.ID) {
-			return model.Errorf(model.Invalid, "host group %q is given twice: keep one", row.Name)
-		}
-		o.Hostgroups = append(o.Hostgroups, row.ID)
+	var err error
+	if o.Hostgroups, err = hostgroupIDs(tx, o.OrgID, "orderedHostGroup", doc.Hostgroups); err != nil {
+		return err
 	}
-	o.Description = doc.Description
+	o.Description, o.Query, o.Waves = doc.Description, doc.Query, doc.Waves
 	return state.Put(tx, o)
 }
 
-// operationRow resolves the names in an operation. Error: Invalid.
+// hostgroupIDs resolves the host groups in a field, in the order of their positions. Error: Invalid.
+func hostgroupIDs(r state.Reader, orgID, field string, groups []model.OrderedHostgroup) (ids []string, err error) {
+	for _, g := range slices.SortedStableFunc(slices.Values(groups), func(a, b model.OrderedHostgroup) int { return cmp.Compare(a.Position, b.Position) }) {
+		row, err := lookup.ByName[model.HostgroupRow](r, orgID, g.Hostgroup.Name)
+		if err != nil {
+			return nil, model.Errorf(model.Invalid, "%s names %q, which does not exist: create the host group first", field, g.Hostgroup.Name)
+		}
+		ids = append(ids, row.ID)
+	}
+	return ids, nil
+}
+
+// operationRow resolves the names in a valid operation. Error: Invalid.
 func operationRow(r state.Reader, orgID string, i int, op model.Operation) (model.OperationRow, error) {
 	none := model.OperationRow{}
+	if op.Action != "" {
+		return model.OperationRow{OperationAction: op.OperationAction}, nil
+	}
 	a, err := lookup.ByName[model.ApplicationRow](r, orgID, op.Application)
 	if err != nil {
 		return none, model.Errorf(model.Invalid, "operation %d names the application %q, which does not exist: create it first", i+1, op.Application)
 	}
 	handler := isSet(op.Handler)
 	switch {
-	case handler == (op.ServiceAction != nil):
-		return none, model.Errorf(model.Invalid, "operation %d: give either handler or serviceAction", i+1)
 	case handler && a.Document.Handler(*op.Handler) == nil:
 		return none, model.Errorf(model.Invalid, "operation %d: application %q has no handler %q: correct the name", i+1, a.Name, *op.Handler)
 	case !handler && !a.Document.MayHaveService(op.ServiceAction.Name):
 		return none, model.Errorf(model.Invalid, "operation %d: application %q has no service %q: correct the name", i+1, a.Name, op.ServiceAction.Name)
-	case !handler && op.ServiceAction.Action == "":
-		return none, model.Errorf(model.Invalid, "operation %d: serviceAction has no action: give one, such as STOP", i+1)
 	}
 	if !handler {
 		op.Handler = nil
@@ -101,9 +105,13 @@ func editOrchestration(tx *state.Tx, orgID, id string) (*model.OrchestrationRow,
 	return o, nil
 }
 
-// DeleteOrchestration deletes an orchestration with its handlers. Error: NotFound.
+// DeleteOrchestration deletes an orchestration with its handlers. Its runs go on as rollouts. Errors: NotFound, Conflict (a pipeline names it).
 func DeleteOrchestration(tx *state.Tx, orgID, id string) error {
-	if _, err := editOrchestration(tx, orgID, id); err != nil {
+	o, err := editOrchestration(tx, orgID, id)
+	if err != nil {
+		return err
+	}
+	if err := checkNotInPipeline(tx, id, "orchestration", o.Name); err != nil {
 		return err
 	}
 	state.Delete[model.OrchestrationRow](tx, id)
@@ -126,11 +134,11 @@ func CloneOrchestration(tx *state.Tx, orgID, id, name string) (*model.Orchestrat
 	return o, state.Put(tx, o)
 }
 
-// checkNotOrchestrated returns Conflict, with a list, if orchestrations name the object.
+// checkNotOrchestrated returns Conflict, with a list, if orchestrations or pipelines name the object.
 func checkNotOrchestrated(r state.Reader, id, kind, name string) error {
-	using := lookup.SortedByName(state.List[model.OrchestrationRow](r, model.OrchestrationsNaming(id)), func(o *model.OrchestrationRow) string { return o.Name })
+	using := lookup.SortedByName(state.List[model.OrchestrationRow](r, model.Naming(id)), func(o *model.OrchestrationRow) string { return o.Name })
 	if len(using) == 0 {
-		return nil
+		return checkNotInPipeline(r, id, kind, name)
 	}
 	e := model.Errorf(model.Conflict, "%s %q is named by %d orchestration(s): change them first", kind, name, len(using))
 	for _, o := range using {

@@ -28,7 +28,7 @@ func tables() []state.TableDef {
 		objects[model.ApplicationKeyRow](inClear), applications(), objects[model.RpmModuleRow](inClear), objects[model.GitRow](sealed),
 		objects[model.DistributionRow](sealed), objects[model.PlatformRow](sealed), objects[model.EnvironmentRow](inClear), objects[model.HostRow](inClear),
 		objects[model.HostgroupRow](inClear), objects[model.OrchestrationRow](sealed), objects[model.JobRow](sealed), objects[model.WebhookRow](sealed),
-		objects[model.NotificationRow](sealed),
+		objects[model.NotificationRow](sealed), objects[model.PipelineRow](inClear),
 
 		ofOrganization(sealed, state.AuditContent, func(o *model.OrganizationRow) string { return o.ID }),
 		ofOrganization(inClear, state.AuditContent, func(c *model.ContextRow) string { return c.OrgID }),
@@ -73,6 +73,7 @@ func tables() []state.TableDef {
 		internal(sealed, onDisk(state.TableOptions[model.RolloutRow]{Event: rolloutEvent, Sealed: func(_ state.Reader, r *model.RolloutRow) string { return r.OrgID }}, model.ActiveRollouts)),
 		internal(sealed, onDisk(state.TableOptions[model.RolloutHostRow]{Sealed: func(_ state.Reader, h *model.RolloutHostRow) string { return h.OrgID }}, model.OpenRolloutHosts)),
 		internal(sealed, onDisk(state.TableOptions[model.ExecutionRow]{Sealed: func(_ state.Reader, e *model.ExecutionRow) string { return e.OrgID }}, model.OpenExecutions)),
+		internal(sealed, onDisk(state.TableOptions[model.PipelineRunRow]{Sealed: func(_ state.Reader, p *model.PipelineRunRow) string { return p.OrgID }}, model.ActiveRollouts)),
 		internal(sealed, state.TableOptions[model.AppliedRow]{Sealed: func(_ state.Reader, a *model.AppliedRow) string { return a.OrgID }}),
 		internal(sealed, onDisk(state.TableOptions[model.MachineTimeline]{Sealed: func(_ state.Reader, t *model.MachineTimeline) string { return t.OrgID }})),
 		internal(sealed, onDisk(state.TableOptions[model.HostSessionRow]{Sealed: func(_ state.Reader, s *model.HostSessionRow) string { return s.OrgID }}, model.UnclosedHostSessions, model.OpenSessionsOfHost(""))),

@@ -39,6 +39,20 @@ func RestartService(r state.Reader, ctx *model.ContextRow, s *model.Service) Dra
 	return planTasks(r, ctx, "", func(p *planner) { p.add(p.serviceAction(s, "restart")) })
 }
 
+// ReloadService plans to reload one service of an application on a host.
+func ReloadService(r state.Reader, ctx *model.ContextRow, s *model.Service) Draft {
+	return planTasks(r, ctx, "", func(p *planner) { p.add(p.serviceAction(s, "reload")) })
+}
+
+// RunService plans to start or stop a service without changing its description. The agent expects the new state until the service is
+// applied again, so enforcement does not undo it.
+func RunService(r state.Reader, ctx *model.ContextRow, s *model.Service, running bool) Draft {
+	wanted := ServiceOn(ctx, s)
+	wanted.Running = &running
+	what, want := wanted.Apply()
+	return planTasks(r, ctx, "", func(p *planner) { p.want(p.taskFor(s, VerbApply, what), want) })
+}
+
 // InstallPackage plans to install or update one package of an application on a host. release is the version; "" is any version,
 // or the latest for an update. Afterwards the agent watches the package as the application describes it: a version that was requested once
 // is not an expectation.

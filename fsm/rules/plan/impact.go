@@ -24,7 +24,7 @@ func Impact(r state.Reader, o model.Owner, key string, see Visibility) (model.Se
 	x := &impact{r: r, org: lookup.OwnerOfOrganizationID(o.OrgID), target: model.SettingKey(o.ID, key), see: see, uses: map[string]freemarker.Uses{}, at: map[string]int{}, run: map[string][]bool{}, hidden: map[string]bool{}}
 	x.out = model.SettingImpact{
 		SettingHandlerContexts: []model.SettingHandlerContext{}, OtherResources: []string{},
-		OrchestrationHandlerExecutions: []struct{}{}, PackageResources: []string{}, ModuleResources: []string{},
+		OrchestrationHandlerExecutions: []model.OrchestrationImpact{}, PackageResources: []string{}, ModuleResources: []string{},
 	}
 	places := placesOf(o, []string{key}, r)
 	for _, p := range places {

@@ -24,6 +24,8 @@ type World struct {
 	AgentBinary orchestrate.FindAgentBinary // nil: agents cannot be upgraded
 	// May reports whether an actor has a right at a host. If it is nil, no command and no check runs.
 	May func(r state.Reader, actor model.JobActor, h *model.HostRow, right model.Right) bool
+	// Select returns the hosts of a selector that an actor may read, by name. If it is nil, no orchestration with a query runs.
+	Select func(r state.Reader, orgID string, actor model.JobActor, query string) ([]*model.HostRow, error)
 }
 
 // actionRevert carries out the undo that each host has in the replaced rollout. Only Revert creates it.
@@ -77,6 +79,10 @@ func (w World) carryOut(tx *state.Tx, ro *model.RolloutRow, hostID string) (*mod
 	h, err := lookup.ByID[model.HostRow](tx, ro.OrgID, hostID)
 	if err != nil {
 		return nil, skip("the host was deleted")
+	}
+	if ro.Orchestration != nil {
+		_, err := w.tryOperations(tx, ro, hostID)
+		return nil, err
 	}
 	t := &target{HostAction: *ro.Action, tx: tx, world: w, host: h, planned: ro.Created}
 	if t.Action == actionRevert {

@@ -132,7 +132,7 @@ func (s status) verbs(r state.Reader) []string {
 	add(VerbPause, now == model.RolloutRunning && s.Halt == "")
 	add(VerbResume, now.Open() && !cancelling && (s.Halt != "" || s.stalled(r)))
 	add(VerbCancel, now.Open() && !cancelling)
-	add(VerbRetry, s.has(model.RolloutFailed) && s.ReplacedBy == "" && now != model.RolloutPaused && !cancelling)
+	add(VerbRetry, s.has(model.RolloutFailed) && s.ReplacedBy == "" && now != model.RolloutPaused && !cancelling && (s.Orchestration == nil || s.Outcome == ""))
 	add(VerbRevert, s.Outcome != model.RolloutReverted && (s.Edit != nil && s.Edit.Undo != "" || s.action.reversible))
 	return verbs
 }
@@ -169,6 +169,9 @@ func Control(tx *state.Tx, old *model.RolloutRow, verb, hostID string) (*model.R
 	}
 	ro := *s.RolloutRow
 	ro.Active, ro.Epoch, ro.Expires = true, tx.Epoch(), time.Time{}
+	if verb == VerbRetry && ro.Orchestration != nil { // it goes on by itself once the hosts have succeeded
+		ro.Halt, ro.Reason = "", ""
+	}
 	switch {
 	case verb == VerbPause:
 		ro.Halt, ro.Reason = model.RolloutPaused, ""

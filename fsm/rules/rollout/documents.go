@@ -9,7 +9,6 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -57,10 +56,10 @@ func (v Viewer) load(ro *model.RolloutRow) status {
 	if err != nil {
 		return s // the Runner reports it
 	}
-	for _, id := range (*ids)[:ro.Unlisted] {
+	for i, id := range (*ids)[:ro.Unlisted] {
 		_, superseded := state.Get[model.RolloutHostRow](v.State, model.RolloutHostKey(ro.Key(), id))
 		if h, ok := state.Get[model.HostRow](v.State, id); ok && !superseded {
-			s.rows = append(s.rows, orchestrate.NewRolloutHost(ro, h))
+			s.rows = append(s.rows, selectedHost(ro, h, i))
 		}
 	}
 	return s
@@ -104,6 +103,9 @@ func (v Viewer) may(s status, verb string) bool {
 		return v.MayOperate(s.Cause.EnvID, s.Cause.HostID)
 	}
 	s.rows = s.where(func(row *model.RolloutHostRow) bool { return !row.Linked })
+	if s.Orchestration != nil && verb != VerbPause && verb != VerbCancel && !v.mayContinue(s) {
+		return false
+	}
 	if s.action.Right == model.RightExecute && (verb == VerbRetry || verb == VerbResume) {
 		return len(v.permitted(s, v.MayExecute)) == len(s.rows)
 	}
@@ -152,9 +154,13 @@ func (v Viewer) describe(all, s status) model.Rollout {
 	switch {
 	case !doc.State.Open():
 		doc.Ended = model.FormatTime(ended)
+	case s.Orchestration != nil && s.Outcome != "":
+		doc.Reason = "cancelled: operations that have begun finish first"
+	case s.Halt == "" && runWaits(s.RolloutRow) != "":
+		doc.Reason = runWaits(s.RolloutRow)
 	case s.Halt == model.RolloutCancelled || s.Outcome == model.RolloutCancelled:
 		doc.Reason = "cancelled: hosts that have begun finish first"
-	case doc.State == model.RolloutStopped && !all.has(model.RolloutFailed):
+	case doc.State == model.RolloutStopped && s.Wave > 0 && !all.has(model.RolloutFailed):
 		doc.Reason = "its failed hosts are repaired: resume it"
 	case doc.State == model.RolloutStopped || doc.State == model.RolloutPaused:
 		doc.Reason = s.Reason
@@ -183,7 +189,7 @@ func (v Viewer) title(s status) string {
 
 // shownState is like stateOf, but a host is pending until its agent is sent a change.
 func (v Viewer) shownState(s status, row *model.RolloutHostRow) model.RolloutState {
-	if row.State == model.RolloutRunning {
+	if row.State == model.RolloutRunning && row.Turn == nil {
 		_, waits := unclaimed(v.State, row)
 		if changes := agents.ChangesOf(v.State, row); waits || len(changes) > 0 && unsent(changes[0]) {
 			return model.RolloutPending
@@ -279,6 +285,9 @@ func (v Viewer) host(s status, row *model.RolloutHostRow) model.RolloutHost {
 		doc.Error = cmp.Or(row.Reason, t.Error, "its change failed, and was deleted since")
 	default:
 		doc.Reason = row.Reason
+	}
+	if row.Turn != nil {
+		v.addTurn(&doc, s, row)
 	}
 	return doc
 }

@@ -88,7 +88,7 @@ func (w World) execute(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHos
 }
 
 func (w World) mayExecute(r state.Reader, author model.JobActor, h *model.HostRow) bool {
-	return w.May != nil && w.May(r, author, h, model.RightExecute)
+	return w.may(r, author, h, model.RightExecute)
 }
 
 // deleteExecution deletes the result of the action's earlier attempt on a host.

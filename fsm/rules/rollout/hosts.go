@@ -18,6 +18,9 @@ func (w World) release(tx *state.Tx, ro *model.RolloutRow, decided *model.Rollou
 		decided.State, decided.Wave, decided.Reason, decided.Ended = model.RolloutRunning, ro.Wave, "", time.Time{}
 		return agents.EndRolloutHost(tx, decided, model.RolloutSucceeded, "")
 	}
+	if decided.Turn != nil {
+		return w.beginTurn(tx, ro, decided)
+	}
 	if decided.Check = ""; actionOf(ro).executes() {
 		return w.execute(tx, ro, decided)
 	}
@@ -181,7 +184,7 @@ func failForService(tx *state.Tx, _ *model.RolloutRow, row *model.RolloutHostRow
 // driverDone reports whether a host is running without changes, and the driver no longer works on its machine. A new machine
 // must also have got its applications.
 func driverDone(r state.Reader, row *model.RolloutHostRow) bool {
-	if row.State != model.RolloutRunning || len(row.Changes) > 0 || row.Awaits != "" || row.Check != "" {
+	if row.State != model.RolloutRunning || len(row.Changes) > 0 || row.Awaits != "" || row.Check != "" || row.Turn != nil {
 		return false
 	}
 	if row.Destroys != "" { // the driver tries again for ever, so its first answer counts

@@ -53,7 +53,9 @@ func (v Viewer) Output(ro *model.RolloutRow, hostID string, after uint64) (model
 	}
 	executions, places := map[string][]*model.ExecutionRow{}, map[string]int{}
 	for _, e := range state.List[model.ExecutionRow](v.State, model.ObjectsOf(ro.Key())) {
-		executions[e.HostID] = append(executions[e.HostID], e)
+		if e.On == "" || v.mayAt(v.MayExecute, e.On) {
+			executions[e.HostID] = append(executions[e.HostID], e)
+		}
 	}
 	for _, row := range s.rows {
 		version, _ := state.VersionOf[model.RolloutHostRow](v.State, row.Key())
@@ -90,7 +92,7 @@ func (v Viewer) results(s status, row *model.RolloutHostRow, executions []*model
 	for _, e := range executions {
 		g := model.OutputGroup{Step: e.Name, State: agents.ExecutionState(e), ExitStatus: e.ExitStatus, Reason: e.Failure, Output: e.Output}
 		if !e.Done {
-			g.Reason, g.Offline = agents.ExecutionWaits(v.State, e), e.BeginsTurn && e.Token == "" && agents.HostWaits(v.State, e.HostID) != ""
+			g.Reason, g.Offline = agents.ExecutionWaits(v.State, e), e.BeginsTurn && e.Token == "" && agents.HostWaits(v.State, e.RunsOn()) != ""
 		} else if e.Output == "" && e.OutputSize > 0 {
 			g.Reason = cmp.Or(g.Reason, "exit status 0") + "; the output was deleted after 7 days"
 		}

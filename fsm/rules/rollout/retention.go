@@ -34,6 +34,9 @@ func DeleteOld(ctx context.Context, store orchestrate.Store) (deleted int, next 
 		if err := deleteOldUndos(ctx, store, view, org.ID); err != nil {
 			return deleted, 0, err
 		}
+		if err := deleteOldPipelineRuns(ctx, store, view, org.ID); err != nil {
+			return deleted, 0, err
+		}
 		hosts := 0 // in newer rollouts
 		for i, ro := range newestFirst(state.List[model.RolloutRow](view, model.ObjectsOf(org.ID))) {
 			kept := i < keptRollouts && hosts < keptHosts && view.Now().Sub(ro.Created) < keptAge

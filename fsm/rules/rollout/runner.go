@@ -45,11 +45,17 @@ type Runner struct {
 func (u Runner) Run(ctx context.Context) error {
 	u.slow = &limits.Background{}
 	defer u.slow.Wait()
+	repeatSteps(ctx, u.Step, func(err error) { u.Log.Warn("a rollout cannot continue yet", "error", err) })
+	return nil
+}
+
+// repeatSteps calls step whenever it may have work, until ctx ends.
+func repeatSteps(ctx context.Context, step func(context.Context, *state.WatchSet) (time.Duration, error), report func(error)) {
 	for ctx.Err() == nil {
 		ws, began := state.NewWatchSet(), time.Now()
-		idle, err := u.Step(ctx, ws)
+		idle, err := step(ctx, ws)
 		if err != nil && ctx.Err() == nil {
-			u.Log.Warn("a rollout cannot continue yet", "error", err)
+			report(err)
 			idle = min(idle, afterError)
 		}
 		select {
@@ -60,7 +66,6 @@ func (u Runner) Run(ctx context.Context) error {
 		_ = ws.Wait(wait) // the next step follows in any case
 		cancel()
 	}
-	return nil
 }
 
 // Step makes one commit for each organization, for its oldest rollout that can continue. It returns how long there is nothing to do
@@ -235,7 +240,7 @@ func (w World) listHosts(tx *state.Tx, key string) error {
 		if err := orchestrate.Supersede(tx, earlier, h.ID, ro.Subjects, "rollout "+ro.ID); err != nil {
 			return err
 		}
-		row := orchestrate.NewRolloutHost(ro, h)
+		row := selectedHost(ro, h, ro.Unlisted)
 		if _, superseded := state.Get[model.RolloutHostRow](tx, row.Key()); superseded {
 			continue
 		}

@@ -47,6 +47,11 @@ func (w World) nextWork(r state.Reader, s status) step {
 	if rows := s.where(func(row *model.RolloutHostRow) bool { return executionDone(r, row) }); len(rows) > 0 {
 		return step{rollout: &ro, rows: rows, each: afterCheck}
 	}
+	if ro.Orchestration != nil {
+		if next, decided := w.nextOperation(r, s); decided {
+			return next
+		}
+	}
 	switch {
 	case s.restoredExecutions(r):
 		return s.nextAfterRestore(r)
@@ -125,10 +130,10 @@ func (w World) nextWave(r state.Reader, s status) step {
 	return step{rollout: &ro, rows: rows, each: w.release}
 }
 
-// sharesEdit reports whether two rollouts edit the same application or setting, or take the same edit to hosts.
+// sharesEdit reports whether two rollouts edit the same application or setting, take the same edit to hosts, or run the same orchestration.
 func sharesEdit(a, b *model.RolloutRow) bool {
 	inB := func(id string) bool { return id == b.ID || slices.Contains(b.Carries, id) }
-	return a.Edit.Overlaps(b.Edit) || inB(a.ID) || slices.ContainsFunc(a.Carries, inB)
+	return a.Edit.Overlaps(b.Edit) || inB(a.ID) || slices.ContainsFunc(a.Carries, inB) || sameOrchestration(a, b)
 }
 
 // siblingAtWork reports whether hosts are working on a wave of a rollout that shares an edit with s. Such rollouts take turns, so that
@@ -141,7 +146,7 @@ func (s status) siblingAtWork(r state.Reader) bool {
 		other := load(r, ro)
 		return slices.ContainsFunc(other.in(model.RolloutRunning), func(row *model.RolloutHostRow) bool {
 			first := agents.FirstOpen(r, row.HostID)
-			return checkWaits(row) != "" || first != nil && (!unsent(first) || other.Halt == "") && other.waitsFor(r, row) == ""
+			return row.Turn != nil || checkWaits(row) != "" || first != nil && (!unsent(first) || other.Halt == "") && other.waitsFor(r, row) == ""
 		})
 	})
 }
@@ -229,11 +234,14 @@ func (s status) candidates(r state.Reader, onlyRetries bool, n int, wave []*mode
 	if i := slices.IndexFunc(pending, goesFirst); i >= 0 {
 		pending = pending[i : i+1]
 	}
-	slices.SortStableFunc(pending, func(a, b *model.RolloutHostRow) int { return cmp.Compare(a.Name, b.Name) })
+	slices.SortStableFunc(pending, inTurnOrder)
 	// A share counts only the hosts that have work.
 	working := s.countByWaves(s.where(func(row *model.RolloutHostRow) bool { return !row.Idle && row.State != model.RolloutSkipped }))
 	all, taken := s.countByWaves(s.rows), s.countByWaves(wave)
 	for _, row := range pending {
+		if row.Turn != nil && (len(rows) == n || len(rows) == s.Waves.Size(len(s.rows)) || s.waitsFor(r, row) != "") { // no host passes another
+			break
+		}
 		if group, waves := s.wavesOf(row); len(rows) < n && taken[group] < waves.Size(cmp.Or(working[group], all[group])) && s.waitsFor(r, row) == "" {
 			rows = append(rows, row)
 			taken[group]++

@@ -76,6 +76,7 @@ func (d *duties) list() []cluster.NamedDuty {
 		{Name: "facts", Run: d.onNode(planFacts)},
 		{Name: "lists of hosts", Run: d.onNode(listHosts)},
 		{Name: "rollouts", Run: d.runRollouts},
+		{Name: "pipelines", Run: d.runPipelines},
 		{Name: "old rollouts", Run: d.repeat(rollout.DeleteOld, "deleted old rollouts")},
 		{Name: "waivers and questions", Run: func(ctx context.Context, lead *cluster.Lead) error { return drift.Run(ctx, lead) }},
 		{Name: "deletions", Run: d.onNode(deleteMarked)},

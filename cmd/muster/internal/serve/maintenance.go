@@ -6,8 +6,10 @@ import (
 
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/dispatch/webhook"
+	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/notify"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/rollout"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -60,6 +62,20 @@ func (d *duties) webhooks(ctx context.Context, lead *cluster.Lead) error {
 		}
 	}
 	return webhook.New(webhook.Config{Store: lead, Sender: sender, Mail: mailer, Observer: d.metrics.observer(), Log: d.log.With("part", "webhooks", "term", lead.Term)}).Run(ctx)
+}
+
+// runPipelines gives the steps of pipelines their turns, and calls their webhooks.
+func (d *duties) runPipelines(ctx context.Context, lead *cluster.Lead) error {
+	allow, err := d.cfg.webhookNetworks()
+	if err != nil {
+		return err
+	}
+	call := func(ctx context.Context, w *model.Webhook, id string) model.DeliveryRecord {
+		sender := webhook.NewSender(allow)
+		defer sender.Close()
+		return sender.RunOnce(ctx, w, id)
+	}
+	return rollout.PipelineRunner{Store: lead, World: d.actionWorld(), Call: call, Log: d.log.With("part", "pipelines")}.Run(ctx)
 }
 
 // Logs are compacted every compactLogsEvery, and earlier once compactLogsFrom chunks are uncompressed: these take memory on each

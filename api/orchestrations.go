@@ -1,0 +1,191 @@
+package api
+
+import (
+	"errors"
+
+	"github.com/muster-hq/muster/api/auth"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/fleet"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/rollout"
+	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/selector"
+)
+
+// orchestrationRunEndpoints returns the endpoints that run orchestrations. The rules check the rights at each host, so the caller needs
+// none at the organization to follow or control a run.
+func orchestrationRunEndpoints() map[string]endpoint {
+	all := map[string]endpoint{
+		"orchestrations.run":      acting(auth.Operate, noSecrets, runOrchestration),
+		"host.orchestrations.run": acting(auth.Operate, noSecrets, runOrchestration),
+		"orchestrations.contexts.list": reading(auth.Read, noSecrets, func(c *call, r state.Reader, at scope) (any, error) {
+			o, err := lookup.ByName[model.OrchestrationRow](r, at.org.ID, c.params["orch"])
+			if err != nil {
+				return nil, err
+			}
+			return list(c.rollouts(r, at).Contexts(o.ID)), nil
+		}),
+		"orchestrations.contexts.show": reading(auth.SeeName, noSecrets, func(c *call, r state.Reader, at scope) (any, error) {
+			ro, err := c.orchestrationRun(r, at)
+			if err != nil {
+				return nil, err
+			}
+			return c.rollouts(r, at).Context(ro), nil
+		}),
+	}
+	addControls(all, "orchestrations.contexts.", auth.SeeName, controlOrchestration)
+	return all
+}
+
+// addControls adds the endpoints that pause, resume, cancel and restart runs.
+func addControls(all map[string]endpoint, prefix string, need auth.Action, control func(c *call, tx *state.Tx, at scope, verb string) (any, error)) {
+	for _, verb := range []string{rollout.VerbPause, rollout.VerbResume, rollout.VerbCancel} {
+		e := acting(need, noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) { return control(c, tx, at, verb) })
+		e.overQuota = verb != rollout.VerbResume
+		all[prefix+verb] = e
+	}
+	all[prefix+rollout.VerbRestart] = changing(need, noSecrets, withBody(func(c *call, tx *state.Tx, at scope, req model.RestartRequest) (any, error) {
+		if req.SkipError {
+			return control(c, tx, at, rollout.VerbSkip)
+		}
+		return control(c, tx, at, rollout.VerbRestart)
+	}))
+}
+
+// runOrchestration runs an orchestration on its hosts, or on the host in the path.
+func runOrchestration(c *call, tx *state.Tx, at scope) (_ any, err error) {
+	req := rollout.RunRequest{Author: c.caller.jobActor()}
+	if req.Orchestration, err = lookup.ByName[model.OrchestrationRow](tx, at.org.ID, c.params["orch"]); err != nil {
+		return nil, err
+	}
+	if req.Waves, err = c.waves(tx.Before(), at); err != nil {
+		return nil, err
+	}
+	if at.host != nil {
+		req.Hosts = []*model.HostRow{at.host}
+	}
+	state.Admit(tx, at.org.ID)
+	if c.rollout, c.selection, err = c.world().StartRun(tx, req); err != nil {
+		return nil, err
+	}
+	c.summary = "rollout " + c.rollout.ID + ": " + c.rollout.Title
+	return c.rollouts(tx.Untracked(), at).Context(c.rollout), nil
+}
+
+// orchestrationRun returns the run in the path. A caller who may not see it does not learn whether its orchestration exists.
+func (c *call) orchestrationRun(r state.Reader, at scope) (*model.RolloutRow, error) {
+	var id string
+	if o, err := lookup.ByName[model.OrchestrationRow](r, at.org.ID, c.params["orch"]); err == nil {
+		id = o.ID
+	}
+	return c.rollouts(r, at).GetRun(id, c.params["ctx"])
+}
+
+func controlOrchestration(c *call, tx *state.Tx, at scope, verb string) (any, error) {
+	ro, err := c.orchestrationRun(tx.Before(), at)
+	if err != nil {
+		return nil, err
+	}
+	if !c.rollouts(tx.Before(), at).May(ro, verb) {
+		return nil, forbidden()
+	}
+	if c.rollout, err = rollout.ControlRun(tx, ro, verb); err != nil {
+		return nil, err
+	}
+	return c.rollouts(tx.Untracked(), at).Context(c.rollout), nil
+}
+
+// selectFor returns rollout.World.Select.
+func selectFor(index *fleet.Index) func(state.Reader, string, model.JobActor, string) ([]*model.HostRow, error) {
+	return func(r state.Reader, orgID string, actor model.JobActor, query string) (hosts []*model.HostRow, err error) {
+		at, ok := scopeOfActor(r, actor, orgID)
+		if !ok {
+			return nil, model.Errorf(model.Forbidden, "%s has no rights in the organization any more", actor.Name)
+		}
+		selected, err := index.Get(r, orgID).Select(query, at.fleetAccess(r, at.sees(r, false)))
+		if err != nil {
+			return nil, err
+		}
+		if selected.Unsafe {
+			return nil, model.Errorf(model.Invalid, "query has bare words, which match parts of names, or an exclusion that may miss its hosts%s: "+
+				"write terms like name:web*, and exclude only hosts that exist", inParentheses(selected.Warnings))
+		}
+		selected.SortByName()
+		for _, h := range selected.Hosts {
+			hosts = append(hosts, h.Row)
+		}
+		return hosts, nil
+	}
+}
+
+// checkProcedures checks the orchestrations and pipelines that a transaction has written. Jobs and triggers run them with the rights of
+// others, on hosts that are not known yet, so their editor needs those rights everywhere. Errors: Invalid, Forbidden.
+func (at scope) checkProcedures(tx *state.Tx) error {
+	may := func(o *model.OrchestrationRow) error {
+		if at.grants.mayEverywhere(needOf(o.Right())) {
+			return nil
+		}
+		what := "change hosts"
+		if o.Right() == model.RightExecute {
+			what = "run commands, and so to see secrets,"
+		}
+		return model.Errorf(model.Forbidden, "orchestration %q may run with the rights of others, so you need the right to %s in the whole organization: ask a member of its group users", o.Name, what)
+	}
+	for _, c := range state.Changed[model.OrchestrationRow](tx) {
+		if c.New == nil {
+			continue
+		}
+		if err := may(c.New); err != nil {
+			return err
+		}
+		if _, err := selector.Parse(c.New.Query); err != nil {
+			return model.Errorf(model.Invalid, "query: %s", err.Error())
+		}
+		if err := rollout.ValidateOperations(tx, c.New); err != nil {
+			return err
+		}
+	}
+	for _, c := range state.Changed[model.PipelineRow](tx) {
+		if c.New == nil {
+			continue
+		}
+		for _, stage := range c.New.Stages {
+			for _, step := range stage.Steps {
+				if o, ok := state.Get[model.OrchestrationRow](tx, step.OrchestrationID); ok && may(o) != nil {
+					return may(o)
+				}
+			}
+		}
+	}
+	return nil
+}
+
+// triggerRuns starts the orchestrations whose settings a write has changed. Call it after beginRollout.
+func (c *call) triggerRuns(tx *state.Tx, at scope) (err error) {
+	if at.org == nil || c.partOfSite || !c.flag("trigger_orchestration_handler", true) {
+		return nil
+	}
+	runs, err := c.world().Trigger(tx, at.org.ID, c.rollout, c.caller.jobActor())
+	if err != nil {
+		refused, ok := errors.AsType[*model.Error](c.namingHosts(tx, at, err))
+		if !ok || len(refused.Messages) == 0 {
+			return err
+		}
+		const why = "the setting triggers an orchestration that cannot run, so nothing was done (trigger_orchestration_handler=false leaves it out): "
+		return &model.Error{Code: refused.Code, Messages: append([]string{why + refused.Messages[0]}, refused.Messages[1:]...)}
+	}
+	c.triggered = runs
+	return nil
+}
+
+// triggerWarnings names the runs that a write has triggered.
+func (c *call) triggerWarnings(dryRun bool) (all []string) {
+	for _, ro := range c.triggered {
+		if dryRun {
+			all = append(all, "this would start orchestration "+ro.Orchestration.Name)
+		} else {
+			all = append(all, "this starts orchestration "+ro.Orchestration.Name+": see muster rollout show "+ro.ID)
+		}
+	}
+	return all
+}

@@ -1,0 +1,225 @@
+package api
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/muster-hq/muster/api/auth"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/document"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/rollout"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+func pipelineEndpoints() map[string]endpoint {
+	all := objects[model.PipelineRow, model.Pipeline, *model.PipelineRow]{
+		read: auth.Read, change: auth.Operate, secrets: noSecrets,
+		doc: func(_ *call, r state.Reader, _ scope, row *model.PipelineRow) model.Pipeline {
+			return document.Pipeline(r, row, lookup.Show{})
+		},
+		create: created(orchestrate.CreatePipeline), update: updated(orchestrate.UpdatePipeline), remove: orchestrate.DeletePipeline,
+		copying: auth.Operate, clone: orchestrate.ClonePipeline,
+	}.endpoints()
+	all["pipelines.run"] = acting(auth.Operate, noSecrets, withPipeline(runPipeline))
+	all["pipelines.contexts.list"] = reading(auth.Read, noSecrets, withPipeline(func(c *call, r state.Reader, at scope, p *model.PipelineRow) (any, error) {
+		return list(c.rollouts(r, at).PipelineContexts(p.ID)), nil
+	}))
+	all["pipelines.contexts.show"] = reading(auth.Read, noSecrets, withPipeline(func(c *call, r state.Reader, at scope, p *model.PipelineRow) (any, error) {
+		v := c.rollouts(r, at)
+		run, err := v.GetPipelineRun(p.ID, c.params["ctx"])
+		if err != nil {
+			return nil, err
+		}
+		return v.PipelineContext(run), nil
+	}))
+	addControls(all, "pipelines.contexts.", auth.Operate, controlPipeline)
+	maps.Copy(all, stageParts().endpoints("pipelines.stages"))
+	maps.Copy(all, stepParts().endpoints("pipelines.stages.steps"))
+	return all
+}
+
+// withPipeline calls f with the pipeline that the path names.
+func withPipeline[R state.Reader](f func(c *call, r R, at scope, p *model.PipelineRow) (any, error)) func(c *call, r R, at scope) (any, error) {
+	return func(c *call, r R, at scope) (any, error) {
+		p, err := lookup.ByName[model.PipelineRow](r, at.org.ID, c.params["pipe"])
+		if err != nil {
+			return nil, err
+		}
+		return f(c, r, at, p)
+	}
+}
+
+func runPipeline(c *call, tx *state.Tx, at scope, p *model.PipelineRow) (any, error) {
+	if waves, err := c.waves(tx.Before(), at); err != nil || waves != (model.Waves{}) {
+		return nil, rollout.ErrPipelineWaves()
+	}
+	state.Admit(tx, at.org.ID)
+	run, found, err := c.world().StartPipeline(tx, p, c.caller.jobActor())
+	if err != nil {
+		return nil, err
+	}
+	c.selection, c.summary = found, "run "+run.ID+" of pipeline "+p.Name
+	return c.rollouts(tx.Untracked(), at).PipelineContext(run), nil
+}
+
+func controlPipeline(c *call, tx *state.Tx, at scope, verb string) (any, error) {
+	p, err := lookup.ByName[model.PipelineRow](tx, at.org.ID, c.params["pipe"])
+	if err != nil {
+		return nil, err
+	}
+	v := c.rollouts(tx.Before(), at)
+	run, err := v.GetPipelineRun(p.ID, c.params["ctx"])
+	if err != nil {
+		return nil, err
+	}
+	if !v.MayPipeline(run, verb) {
+		return nil, forbidden()
+	}
+	if run, err = rollout.ControlPipeline(tx, run, verb); err != nil {
+		return nil, err
+	}
+	return c.rollouts(tx.Untracked(), at).PipelineContext(run), nil
+}
+
+// pipelineParts describes the stages of a pipeline, or the steps of a stage. Their endpoints edit the document of the pipeline.
+type pipelineParts[D any] struct {
+	param  string                                         // of the path, and the word for a part
+	all    func(c *call, p *model.Pipeline) (*[]D, error) // returns the parts that the path names
+	fields func(*D) (name string, order *int, owner *string)
+	owner  string // the parameter with the name of what has the parts
+}
+
+func stageParts() pipelineParts[model.Stage] {
+	return pipelineParts[model.Stage]{
+		param: "stage", owner: "pipe",
+		all:    func(_ *call, p *model.Pipeline) (*[]model.Stage, error) { return &p.Stages, nil },
+		fields: func(s *model.Stage) (string, *int, *string) { return s.Name, &s.Order, &s.Pipeline },
+	}
+}
+
+func stepParts() pipelineParts[model.Step] {
+	return pipelineParts[model.Step]{
+		param: "step", owner: "stage",
+		all: func(c *call, p *model.Pipeline) (*[]model.Step, error) {
+			i, err := stageParts().index(p.Stages, c.params["stage"])
+			if err != nil {
+				return nil, err
+			}
+			return &p.Stages[i].Steps, nil
+		},
+		fields: func(s *model.Step) (string, *int, *string) { return s.Name, &s.Order, &s.Stage },
+	}
+}
+
+// index returns the place of the part with a name. Error: NotFound.
+func (k pipelineParts[D]) index(parts []D, name string) (int, error) {
+	i := slices.IndexFunc(parts, func(part D) bool { own, _, _ := k.fields(&part); return own == name })
+	if i < 0 {
+		return 0, model.Errorf(model.NotFound, "there is no %s %.80q", k.param, name)
+	}
+	return i, nil
+}
+
+// shown returns the parts that the path names, each with the name of its owner.
+func (k pipelineParts[D]) shown(c *call, r state.Reader, p *model.PipelineRow) ([]D, error) {
+	doc := document.Pipeline(r, p, lookup.Show{})
+	parts, err := k.all(c, &doc)
+	if err != nil {
+		return nil, err
+	}
+	for i := range *parts {
+		_, _, owner := k.fields(&(*parts)[i])
+		*owner = c.params[k.owner]
+	}
+	return *parts, nil
+}
+
+func (k pipelineParts[D]) show(c *call, r state.Reader, p *model.PipelineRow, name string) (any, error) {
+	parts, err := k.shown(c, r, p)
+	if err != nil {
+		return nil, err
+	}
+	i, err := k.index(parts, name)
+	if err != nil {
+		return nil, err
+	}
+	return parts[i], nil
+}
+
+// editing returns a write that changes the parts. edit returns the name of the part for the response, or "".
+func (k pipelineParts[D]) editing(edit func(c *call, parts *[]D) (string, error)) writeFunc {
+	return withPipeline(func(c *call, tx *state.Tx, _ scope, p *model.PipelineRow) (any, error) {
+		var name string
+		p, err := orchestrate.EditPipeline(tx, p.OrgID, p.ID, func(doc *model.Pipeline) error {
+			parts, err := k.all(c, doc)
+			if err == nil {
+				name, err = edit(c, parts)
+			}
+			return err
+		})
+		if err != nil || name == "" {
+			return nil, err
+		}
+		return k.show(c, tx, p, name)
+	})
+}
+
+// create adds the part in the body. Without an order it runs last.
+func (k pipelineParts[D]) create(c *call, parts *[]D) (string, error) {
+	part, err := model.Decode[D](c.body)
+	if err != nil {
+		return "", err
+	}
+	name, order, _ := k.fields(&part)
+	if _, err := k.index(*parts, name); err == nil {
+		return "", model.NameTaken(k.param, name)
+	}
+	if n := len(*parts); n > 0 && !model.Sends(c.body, "order") {
+		_, last, _ := k.fields(&(*parts)[n-1])
+		*order = max(*last, *last+1) // it does not overflow
+	}
+	*parts = append(*parts, part)
+	return name, nil
+}
+
+func (k pipelineParts[D]) update(c *call, parts *[]D) (string, error) {
+	i, err := k.index(*parts, c.params[k.param])
+	if err != nil {
+		return "", err
+	}
+	part, err := model.Merge((*parts)[i], c.body)
+	if err != nil {
+		return "", err
+	}
+	name, _, _ := k.fields(&part)
+	if other, err := k.index(*parts, name); err == nil && other != i {
+		return "", model.NameTaken(k.param, name)
+	}
+	(*parts)[i] = part
+	return name, nil
+}
+
+func (k pipelineParts[D]) remove(c *call, parts *[]D) (string, error) {
+	i, err := k.index(*parts, c.params[k.param])
+	if err == nil {
+		*parts = slices.Delete(*parts, i, i+1)
+	}
+	return "", err
+}
+
+func (k pipelineParts[D]) endpoints(route string) map[string]endpoint {
+	return map[string]endpoint{
+		route + ".list": reading(auth.Read, noSecrets, withPipeline(func(c *call, r state.Reader, _ scope, p *model.PipelineRow) (any, error) {
+			parts, err := k.shown(c, r, p)
+			return list(parts), err
+		})),
+		route + ".show": reading(auth.Read, noSecrets, withPipeline(func(c *call, r state.Reader, _ scope, p *model.PipelineRow) (any, error) {
+			return k.show(c, r, p, c.params[k.param])
+		})),
+		route + ".create": creating(auth.Operate, noSecrets, k.editing(k.create)),
+		route + ".update": changing(auth.Operate, noSecrets, k.editing(k.update)),
+		route + ".delete": acting(auth.Operate, noSecrets, k.editing(k.remove)),
+	}
+}

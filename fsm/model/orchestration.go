@@ -1,0 +1,270 @@
+package model
+
+import (
+	"cmp"
+	"encoding/json"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// Orchestration is the document of contract section 3.7: operations that its hosts do, one host after the other.
+type Orchestration struct {
+	UUID         string             `json:"uuid,omitempty"`
+	Version      int                `json:"version,omitempty"`
+	Name         string             `json:"name"`
+	Description  string             `json:"description"`
+	Organization string             `json:"organization"`
+	Operations   []Operation        `json:"applicationsOperations"` // what it does on each host
+	Hostgroups   []OrderedHostgroup `json:"orderedHostGroup"`       // the host groups that it acts on
+	Query        string             `json:"query,omitempty"`        // selector of its hosts, in place of host groups
+	Waves        Waves              `json:"waves,omitzero"`         // without it, one host at a time, and the first failure stops the run
+}
+
+// OrderedHostgroup is a host group of an orchestration. In requests only the name of the group is needed.
+type OrderedHostgroup struct {
+	Position  int       `json:"position"` // place in the order of host groups
+	Hostgroup Hostgroup `json:"hostGroup"`
+}
+
+// Operation is one step of an orchestration: a handler of an application, an action on one of its services, or an action of Muster.
+type Operation struct {
+	Position      int            `json:"position"` // place in the order of operations
+	Application   string         `json:"application"`
+	Handler       *string        `json:"handler"`       // name of the handler to run
+	ServiceAction *ServiceAction `json:"serviceAction"` // what to do with a service, in place of a handler
+	OperationAction
+}
+
+// ServiceAction is what an orchestration does with a service.
+type ServiceAction struct {
+	Name   string `json:"name"`
+	Action string `json:"action"` // START, STOP, RESTART, RELOAD, ENABLE, DISABLE or UPDATE
+}
+
+// OperationAction is an operation without an application. It is not in ComodIT's contract.
+type OperationAction struct {
+	Action string `json:"action,omitempty" enum:"command,check,patch,reboot"` // a check is a command that repeats until it succeeds
+	HostCommand
+	Host     string `json:"host,omitempty"`     // ENVIRONMENT/HOST that runs the command, instead of the host whose turn it is
+	Security bool   `json:"security,omitempty"` // patching installs only security updates
+	Reboot   string `json:"reboot,omitempty"`   // after patching: never, if-needed or always
+	Restart  bool   `json:"restart,omitempty"`  // patching restarts stale services
+	For      string `json:"for,omitempty"`      // time within which the host must be back from its reboot
+}
+
+// The actions of operations.
+const (
+	OperationCommand = "command"
+	OperationCheck   = "check"
+	OperationPatch   = "patch"
+	OperationReboot  = "reboot"
+)
+
+// Limits of an orchestration. Each run stores a copy of its operations.
+const (
+	maxOperations      = 50
+	maxOperationsBytes = 32 << 10 // as JSON
+	maxOrderedGroups   = 100
+	maxRunQuery        = 500 // bytes
+)
+
+// Validate returns Invalid with one message per mistake. It does not check the objects that the orchestration names.
+func (o *Orchestration) Validate() error {
+	var c checker
+	c.check(CheckName("orchestration", o.Name))
+	switch {
+	case o.Query != "" && len(o.Hostgroups) > 0:
+		c.fail("give the hosts in query or in orderedHostGroup, not in both")
+	case o.Query != "" && strings.TrimSpace(o.Query) == "" || len(o.Query) > maxRunQuery:
+		c.fail(`query: give a selector of at most %d bytes; "*" selects all hosts`, maxRunQuery)
+	}
+	c.orderedGroups(o.Hostgroups)
+	if c.check(o.Waves.Validate()); o.Waves.Canary != "" {
+		c.fail("waves: an orchestration has no canary: put that host first in its host group, or name it when you start a run")
+	}
+	if len(o.Operations) > maxOperations || len(ToJSON(o.Operations)) > maxOperationsBytes {
+		c.fail("an orchestration has at most %d operations of %d bytes in all: install long scripts with an application", maxOperations, maxOperationsBytes)
+		return c.err()
+	}
+	for i, op := range o.OrderedOperations() {
+		if err := op.validate(); err != nil {
+			c.fail("operation %d: %s", i+1, err)
+		}
+	}
+	return c.err()
+}
+
+func (c *checker) orderedGroups(groups []OrderedHostgroup) {
+	if len(groups) > maxOrderedGroups {
+		c.fail("there are %d host groups: at most %d are possible", len(groups), maxOrderedGroups)
+		return
+	}
+	seen := map[string]bool{}
+	for _, g := range groups {
+		if seen[g.Hostgroup.Name] {
+			c.fail("host group %.80q is given twice: keep one", g.Hostgroup.Name)
+		}
+		seen[g.Hostgroup.Name] = true
+	}
+}
+
+// OrderedOperations returns the operations by position. Those with equal positions keep their order.
+func (o *Orchestration) OrderedOperations() []Operation {
+	return slices.SortedStableFunc(slices.Values(o.Operations), func(a, b Operation) int { return cmp.Compare(a.Position, b.Position) })
+}
+
+func (op *Operation) validate() error {
+	handler := op.Handler != nil && *op.Handler != ""
+	takes := map[string][]string{
+		"":               nil,
+		OperationCommand: {"argv", "script", "as", "limit", "expires", "host"}, OperationCheck: {"argv", "script", "as", "limit", "expires", "host"},
+		OperationPatch: {"security", "reboot", "restart", "for"}, OperationReboot: {"for"},
+	}
+	fields, known := takes[op.Action]
+	if !known {
+		return Errorf(Invalid, "action is %.40q: give command, check, patch or reboot", op.Action)
+	}
+	var given map[string]json.RawMessage
+	_ = json.Unmarshal(ToJSON(op.OperationAction), &given) // it is an object
+	for _, name := range slices.Sorted(maps.Keys(given)) {
+		if name != "action" && op.Action == "" {
+			return Errorf(Invalid, "%s needs an action: give command, check, patch or reboot", name)
+		} else if name != "action" && !slices.Contains(fields, name) {
+			return Errorf(Invalid, "the action %s has no field %s: it takes %s", op.Action, name, strings.Join(fields, ", "))
+		}
+	}
+	services := []string{"START", "STOP", "RESTART", "RELOAD", "ENABLE", "DISABLE", "UPDATE"}
+	switch {
+	case op.Action != "" && (op.Application != "" || handler || op.ServiceAction != nil):
+		return Errorf(Invalid, "give either an action, or an application with a handler or serviceAction")
+	case op.Executes():
+		_, err := Interpolate(op.Argv, func(string) (string, bool) { return "x", true })
+		return cmp.Or(op.HostCommand.Validate(), err, op.validateLiterals())
+	case !slices.Contains([]string{"", "never", "if-needed", "always"}, op.Reboot):
+		return Errorf(Invalid, "reboot is %.40q: give never, if-needed or always", op.Reboot)
+	case op.Action != "":
+	case handler == (op.ServiceAction != nil):
+		return Errorf(Invalid, "give either handler or serviceAction, with an application; or an action")
+	case !handler && op.ServiceAction.Action == "":
+		return Errorf(Invalid, "serviceAction has no action: give one, such as STOP")
+	case !handler && !slices.Contains(services, strings.ToUpper(op.ServiceAction.Action)):
+		return Errorf(Invalid, "the action of serviceAction is %.40q: give one of %s", op.ServiceAction.Action, strings.Join(services, ", "))
+	}
+	return nil
+}
+
+// validateLiterals checks the host, and refuses placeholders where they would stay as they are.
+func (a *OperationAction) validateLiterals() error {
+	if strings.Contains(a.Script+a.Host, "${_host.") {
+		return Errorf(Invalid, "${_host...} is only replaced in argv: pass the value to a script as an argument")
+	}
+	if env, host, _ := strings.Cut(a.Host, "/"); a.Host != "" && (CheckName("environment", env) != nil || CheckName("host", host) != nil) {
+		return Errorf(Invalid, "host is %.80q: write it as ENVIRONMENT/HOST", a.Host)
+	}
+	return nil
+}
+
+// Executes reports whether the operation runs a program of its own, which needs the right to see secrets.
+func (a *OperationAction) Executes() bool {
+	return a.Action == OperationCommand || a.Action == OperationCheck
+}
+
+// Interpolate replaces ${_host.name}, ${_host.environment} and ${_host.labels.KEY} in arguments. value gets the part after "_host.". It
+// refuses a value that a shell or a program could take for more than a word, since those who name a host may lack the right to run
+// commands on another. Error: Invalid.
+func Interpolate(argv []string, value func(name string) (string, bool)) (out []string, err error) {
+	if !slices.ContainsFunc(argv, func(arg string) bool { return strings.Contains(arg, "${_host") }) {
+		return argv, nil
+	}
+	placeholder, word := regexp.MustCompile(`\$\{_host[^}]*\}?`), regexp.MustCompile(`^\w[\w.:@+/-]*$`)
+	for _, arg := range argv {
+		out = append(out, placeholder.ReplaceAllStringFunc(arg, func(found string) string {
+			name, closed := strings.CutSuffix(strings.TrimPrefix(found, "${_host."), "}")
+			if key, isLabel := strings.CutPrefix(name, "labels."); !closed || name != "name" && name != "environment" && (!isLabel || key == "") {
+				err = Errorf(Invalid, "%.60s is unknown: use ${_host.name}, ${_host.environment} or ${_host.labels.KEY}; facts are not trusted", found)
+				return ""
+			}
+			text, ok := value(name)
+			if !ok {
+				err = Errorf(Invalid, "%.100s has no value: give the host that label", found)
+			} else if !word.MatchString(text) {
+				err = Errorf(Invalid, "%.100s is %.80q: a value in a command begins with a letter or digit, and has only those and _.:@+/-", found, text)
+			}
+			return text
+		}))
+	}
+	return out, err
+}
+
+// OrchestrationHandler names the settings that trigger an orchestration (contract section 3.7).
+type OrchestrationHandler struct {
+	UUID     string   `json:"uuid,omitempty"`
+	Version  int      `json:"version,omitempty"`
+	Name     string   `json:"name"`
+	Triggers []string `json:"triggers"` // keys of the settings that trigger it
+}
+
+// OperationRow is the row of an operation.
+type OperationRow struct {
+	AppID         string         `json:"appId,omitempty"`
+	Handler       *string        `json:"handler,omitempty"`
+	ServiceAction *ServiceAction `json:"serviceAction,omitempty"` // what to do with a service, in place of a handler
+	OperationAction
+}
+
+// Document returns the operation at a position. application is the name for AppID.
+func (op OperationRow) Document(position int, application string) Operation {
+	return Operation{Position: position, Application: application, Handler: op.Handler, ServiceAction: op.ServiceAction, OperationAction: op.OperationAction}
+}
+
+// OrchestrationRow is the row of an orchestration. It refers to applications and host groups by id.
+type OrchestrationRow struct {
+	Object
+	Description string                 `json:"description,omitempty"`
+	Operations  []OperationRow         `json:"operations,omitempty"` // in the order of their positions
+	Hostgroups  []string               `json:"hostgroups,omitempty"` // ids, in the order of their positions
+	Query       string                 `json:"query,omitempty"`
+	Waves       Waves                  `json:"waves,omitzero"`
+	Handlers    []OrchestrationHandler `json:"handlers,omitempty"`
+}
+
+// Table names the table of orchestrations.
+func (*OrchestrationRow) Table() string { return "orchestration" }
+
+// Ranges returns those of every object, and the orchestrations that name each of its applications and host groups, or have triggers.
+func (o *OrchestrationRow) Ranges() []string {
+	r := o.Object.Ranges()
+	for _, op := range o.Operations {
+		if op.AppID != "" {
+			r = append(r, Naming(op.AppID))
+		}
+	}
+	for _, id := range o.Hostgroups {
+		r = append(r, Naming(id))
+	}
+	if len(o.Handlers) > 0 {
+		r = append(r, TriggeredOf(o.OrgID))
+	}
+	return r
+}
+
+// Right returns what a run needs at each host.
+func (o *OrchestrationRow) Right() Right {
+	if o.Waves.Check != "" || slices.ContainsFunc(o.Operations, func(op OperationRow) bool { return op.Executes() }) {
+		return RightExecute
+	}
+	return RightOperate
+}
+
+// TriggeredBy reports whether a change of a setting starts the orchestration.
+func (o *OrchestrationRow) TriggeredBy(key string) bool {
+	return slices.ContainsFunc(o.Handlers, func(h OrchestrationHandler) bool { return slices.Contains(h.Triggers, key) })
+}
+
+// Naming returns the range of the orchestrations, or of the pipelines, that name an object.
+func Naming(id string) string { return "names/" + id }
+
+// TriggeredOf returns the range of an organization's orchestrations that have handlers.
+func TriggeredOf(orgID string) string { return "triggered/" + orgID }

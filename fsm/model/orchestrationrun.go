@@ -1,0 +1,156 @@
+package model
+
+import (
+	"slices"
+	"time"
+)
+
+// OrchestrationRun is what the rollout of an orchestration keeps of it. Later edits of the orchestration do not change it.
+type OrchestrationRun struct {
+	ID         string         `json:"id"` // of the orchestration
+	Name       string         `json:"name"`
+	Version    int            `json:"version"`
+	Operations []RunOperation `json:"operations"`
+	Author     JobActor       `json:"author"` // whose present rights each operation needs
+
+	After string `json:"after,omitempty"` // id of the rollout of the write that has triggered it, until that has ended
+	// Pipeline is the id of the run of a pipeline, until the turn of this step comes.
+	Pipeline string `json:"pipeline,omitempty"`
+}
+
+// RunOperation is an operation of a run.
+type RunOperation struct {
+	OperationRow
+	Title  string `json:"title"`            // without the arguments of a command
+	HostID string `json:"hostId,omitempty"` // of Host
+}
+
+// OtherHosts returns the ids of the hosts that run commands in the turns of others. The run may be nil.
+func (r *OrchestrationRun) OtherHosts() (ids []string) {
+	if r == nil {
+		return nil
+	}
+	for _, op := range r.Operations {
+		if op.HostID != "" && !slices.Contains(ids, op.HostID) {
+			ids = append(ids, op.HostID)
+		}
+	}
+	return ids
+}
+
+// RunsOf returns the range of the runs of an orchestration or a pipeline.
+func RunsOf(id string) string { return "runs/" + id }
+
+// Turn is how far a host is with the operations of an orchestration.
+type Turn struct {
+	Position int               `json:"position"`        // of the host in the run
+	Left     int               `json:"left"`            // operations that have not begun
+	Begun    []OperationResult `json:"begun,omitempty"` // only the last can be running or failed
+}
+
+// Last returns the operation that has begun last, or nil.
+func (t *Turn) Last() *OperationResult {
+	if len(t.Begun) == 0 {
+		return nil
+	}
+	return &t.Begun[len(t.Begun)-1]
+}
+
+// OperationResult is an operation that a host has begun.
+type OperationResult struct {
+	State   RolloutState `json:"state"`
+	Started time.Time    `json:"started"`
+	Ended   time.Time    `json:"ended,omitzero"`
+	Reason  string       `json:"reason,omitempty"`  // of a result that no change explains
+	Changes []int        `json:"changes,omitempty"` // numbers
+}
+
+// RunStatus is the state of a run in the words of ComodIT. Its client waits while it is RUNNING, and then fails only for ERROR.
+type RunStatus string
+
+// The statuses of runs and of their parts.
+const (
+	RunRunning RunStatus = "RUNNING" // also while it waits
+	RunPaused  RunStatus = "PAUSED"
+	RunError   RunStatus = "ERROR"   // failed or cancelled
+	RunStopped RunStatus = "STOPPED" // done
+	RunWaiting RunStatus = "WAITING" // only of a part of a run, before its turn
+)
+
+// Status returns the state in the words of ComodIT.
+func (s RolloutState) Status() RunStatus {
+	switch s {
+	case RolloutPending:
+		return RunWaiting
+	case RolloutRunning:
+		return RunRunning
+	case RolloutPaused:
+		return RunPaused
+	case RolloutSucceeded, RolloutSkipped:
+		return RunStopped
+	}
+	return RunError
+}
+
+// Progress is how far a run is, or a part of it.
+type Progress struct {
+	Started  string       `json:"started,omitempty"`
+	Finished string       `json:"finished,omitempty"`
+	Status   RunStatus    `json:"status"`
+	State    RolloutState `json:"state"`            // more precise than the status; not in ComodIT's contract
+	Reason   string       `json:"reason,omitempty"` // why it waits, has stopped or was left out
+	Error    string       `json:"error,omitempty"`
+}
+
+// OrchestrationContext is a run of an orchestration (contract section 3.7). It is a view of a rollout.
+type OrchestrationContext struct {
+	UUID                 string `json:"uuid"` // the id of its rollout
+	Organization         string `json:"organization"`
+	Orchestration        string `json:"orchestration"`        // its name when the run began
+	OrchestrationVersion int    `json:"orchestrationVersion"` // that the run keeps
+	CreatedBy            string `json:"createdBy"`            // who started it
+	Created              string `json:"created"`
+	Progress
+	Actions    []string    `json:"actions"`    // what the reader can do now: pause, resume, cancel, restart, skip
+	HostQueues []HostQueue `json:"hostQueues"` // the hosts that the reader may see, in their order
+}
+
+// HostQueue is a host in a run of an orchestration.
+type HostQueue struct {
+	GroupedHost
+	Progress
+	Operations []OperationProgress `json:"operations,omitempty"` // missing in a list of runs
+}
+
+// OperationProgress is an operation on one host.
+type OperationProgress struct {
+	Position int    `json:"position"`          // place in the order of operations
+	Title    string `json:"title"`             // what it does
+	Command  string `json:"command,omitempty"` // with the values of the host; only in a dry run
+	Progress
+}
+
+// PlanOperations is what a run would do on one host, or the webhook that it would call.
+type PlanOperations struct {
+	Step       string              `json:"step,omitempty"`       // of a pipeline, as STAGE/STEP
+	Host       string              `json:"host,omitempty"`       // ENVIRONMENT/HOST
+	Webhook    string              `json:"webhook,omitempty"`    // its name
+	Operations []OperationProgress `json:"operations,omitempty"` // pending, skipped or failed
+}
+
+// RestartRequest asks a run that has failed to continue.
+type RestartRequest struct {
+	SkipError bool `json:"skipError"` // leave out the host or step that has failed, instead of trying it again
+}
+
+// OrchestrationImpact is an orchestration that a change of a setting would start.
+type OrchestrationImpact struct {
+	Orchestration ImpactedOrchestration `json:"orchestration"`
+	Hosts         []ImpactedHost        `json:"hosts"` // on which it would run
+}
+
+// ImpactedOrchestration is the part of an orchestration that an impact shows.
+type ImpactedOrchestration struct {
+	Name       string      `json:"name"`
+	Operations []Operation `json:"applicationsOperations"` // what it does on each host
+}

@@ -1,0 +1,200 @@
+package model
+
+import (
+	"cmp"
+	"slices"
+	"time"
+)
+
+// Pipeline is the document of contract section 3.7: orchestrations and webhooks that run one after the other.
+type Pipeline struct {
+	UUID         string  `json:"uuid,omitempty"`
+	Version      int     `json:"version,omitempty"`
+	Name         string  `json:"name"`
+	Description  string  `json:"description"`
+	Organization string  `json:"organization"`
+	Stages       []Stage `json:"stages"` // by their order
+}
+
+// Stage is a part of a pipeline.
+type Stage struct {
+	Name        string `json:"name"`
+	Description string `json:"description"`
+	Order       int    `json:"order"`                              // the lowest runs first; of equal ones, the first in the list
+	Pipeline    string `json:"pipeline,omitempty" readonly:"true"` // its name; only where the stage is shown alone
+	Steps       []Step `json:"steps"`                              // by their order
+}
+
+// Step runs an orchestration or calls a webhook.
+type Step struct {
+	Name          string             `json:"name"`
+	Description   string             `json:"description"`
+	Order         int                `json:"order"`                           // the lowest runs first; of equal ones, the first in the list
+	Stage         string             `json:"stage,omitempty" readonly:"true"` // its name; only where the step is shown alone
+	Webhook       string             `json:"webhook,omitempty"`               // its name; the step fails unless it answers 2xx
+	Orchestration string             `json:"orchestration,omitempty"`         // its name
+	Hostgroups    []OrderedHostgroup `json:"orderedHostGroups,omitempty"`     // in place of the hosts of the orchestration
+}
+
+// maxPipelineSteps limits the stages of a pipeline, and their steps in all. A run creates a rollout for each step at once.
+const maxPipelineSteps = 50
+
+// Validate returns Invalid with one message per mistake. It does not check the objects that the pipeline names.
+func (p *Pipeline) Validate() error {
+	var c checker
+	c.check(CheckName("pipeline", p.Name))
+	steps := 0
+	for _, stage := range p.Stages {
+		steps += len(stage.Steps)
+	}
+	if max(steps, len(p.Stages)) > maxPipelineSteps {
+		c.fail("a pipeline has at most %d stages, and %[1]d steps in all: divide it", maxPipelineSteps)
+		return c.err()
+	}
+	for _, stage := range p.Stages {
+		c.check(CheckName("stage", stage.Name))
+		c.unique("stage name", stage.Name)
+		for _, step := range stage.Steps {
+			c.check(CheckName("step", step.Name))
+			c.unique("step name", stage.Name+"/"+step.Name)
+			switch {
+			case (step.Webhook == "") == (step.Orchestration == ""):
+				c.fail("step %.80q: give either orchestration or webhook", step.Name)
+			case step.Webhook != "" && len(step.Hostgroups) > 0:
+				c.fail("step %.80q: a webhook has no hosts: leave out orderedHostGroups", step.Name)
+			}
+			c.orderedGroups(step.Hostgroups)
+		}
+	}
+	return c.err()
+}
+
+// PipelineRow is the row of a pipeline, with its stages. It refers to other objects by id.
+type PipelineRow struct {
+	Object
+	Description string     `json:"description,omitempty"`
+	Stages      []StageRow `json:"stages,omitempty"`
+}
+
+// StageRow is a stage in the row of its pipeline.
+type StageRow struct {
+	Name        string    `json:"name"`
+	Description string    `json:"description,omitempty"`
+	Order       int       `json:"order,omitempty"`
+	Steps       []StepRow `json:"steps,omitempty"`
+}
+
+// StepRow is a step in the row of its pipeline.
+type StepRow struct {
+	Name            string   `json:"name"`
+	Description     string   `json:"description,omitempty"`
+	Order           int      `json:"order,omitempty"`
+	WebhookID       string   `json:"webhookId,omitempty"`
+	OrchestrationID string   `json:"orchestrationId,omitempty"`
+	Hostgroups      []string `json:"hostgroups,omitempty"` // ids, in the order of their positions
+}
+
+// Sort puts the stages, and the steps of each, in the order in which they run.
+func (p *PipelineRow) Sort() {
+	slices.SortStableFunc(p.Stages, func(a, b StageRow) int { return cmp.Compare(a.Order, b.Order) })
+	for _, stage := range p.Stages {
+		slices.SortStableFunc(stage.Steps, func(a, b StepRow) int { return cmp.Compare(a.Order, b.Order) })
+	}
+}
+
+// Table names the table of pipelines.
+func (*PipelineRow) Table() string { return "pipeline" }
+
+// Ranges returns those of every object, and the pipelines that name each of its orchestrations, webhooks and host groups.
+func (p *PipelineRow) Ranges() []string {
+	var named []string
+	for _, stage := range p.Stages {
+		for _, step := range stage.Steps {
+			for _, id := range append([]string{cmp.Or(step.WebhookID, step.OrchestrationID)}, step.Hostgroups...) {
+				named = append(named, Naming(id))
+			}
+		}
+	}
+	slices.Sort(named)
+	return append(p.Object.Ranges(), slices.Compact(named)...)
+}
+
+// PipelineRunRow is a run of a pipeline. Later edits of the pipeline do not change it.
+type PipelineRunRow struct {
+	ID         string    `json:"id"`
+	OrgID      string    `json:"orgId"`
+	PipelineID string    `json:"pipelineId"`
+	Name       string    `json:"name"` // of the pipeline
+	Author     JobActor  `json:"author"`
+	Actor      string    `json:"actor"`
+	Created    time.Time `json:"created"`
+	Epoch      uint64    `json:"epoch,omitempty"` // in which a user last began or controlled it
+	Steps      []RunStep `json:"steps"`
+
+	At      int          `json:"at,omitempty"` // index of the step whose turn it is
+	Paused  bool         `json:"paused,omitempty"`
+	Outcome RolloutState `json:"outcome,omitempty"` // succeeded or cancelled; "" while it is open, also after a failure
+	Ended   time.Time    `json:"ended,omitzero"`
+}
+
+// RunStep is a step in a run of a pipeline. While an orchestration is running, its rollout has the state.
+type RunStep struct {
+	Stage         string       `json:"stage"`
+	Name          string       `json:"name"`
+	Orchestration string       `json:"orchestration,omitempty"` // name
+	Rollout       string       `json:"rollout,omitempty"`       // id
+	Webhook       string       `json:"webhook,omitempty"`       // name
+	WebhookID     string       `json:"webhookId,omitempty"`
+	Call          string       `json:"call,omitempty"` // id of the last call of the webhook
+	State         RolloutState `json:"state"`
+	Started       time.Time    `json:"started,omitzero"`
+	Ended         time.Time    `json:"ended,omitzero"`
+	Error         string       `json:"error,omitempty"`
+}
+
+// Table names the table of runs of pipelines.
+func (*PipelineRunRow) Table() string { return "pipelinerun" }
+
+// Key returns a key like that of a rollout.
+func (p *PipelineRunRow) Key() string { return RolloutKey(p.OrgID, p.ID) }
+
+// Ranges returns the runs of the organization and of the pipeline, and the open ones under the names for active rollouts.
+func (p *PipelineRunRow) Ranges() []string {
+	if p.Outcome == "" {
+		return []string{ObjectsOf(p.OrgID), RunsOf(p.PipelineID), ActiveRollouts, ActiveRolloutsOf(p.OrgID)}
+	}
+	return []string{ObjectsOf(p.OrgID), RunsOf(p.PipelineID)}
+}
+
+// Parent returns the organization.
+func (p *PipelineRunRow) Parent() (table, key string) { return "organization", p.OrgID }
+
+// PipelineContext is a run of a pipeline (contract section 3.7).
+type PipelineContext struct {
+	UUID         string `json:"uuid"`
+	Organization string `json:"organization"`
+	Pipeline     string `json:"pipeline"`  // its name when the run began
+	CreatedBy    string `json:"createdBy"` // who started it
+	Created      string `json:"created"`
+	Progress
+	Actions []string       `json:"actions"` // what is possible now: pause, resume, cancel, restart, skip
+	Stages  []StageContext `json:"stages"`  // those that have steps
+}
+
+// StageContext is a stage in a run of a pipeline.
+type StageContext struct {
+	Position int    `json:"position"` // place in the order of stages
+	Name     string `json:"name"`
+	Progress
+	Steps []StepContext `json:"steps"` // in their order
+}
+
+// StepContext is a step in a run of a pipeline.
+type StepContext struct {
+	Position int    `json:"position"` // place in its stage
+	Name     string `json:"name"`
+	Progress
+	Webhook              string `json:"webhook,omitempty"`              // its name
+	Orchestration        string `json:"orchestration,omitempty"`        // its name
+	OrchestrationContext string `json:"orchestrationContext,omitempty"` // id of the run of the orchestration, and of its rollout
+}

@@ -1,0 +1,61 @@
+package jobs
+
+import (
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/rollout"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// runProcedure starts the orchestration or the pipeline in a job's input, and notes the run in j. Like a job with a selector, it does not
+// pass a run that has stopped. The rollout is nil for a pipeline.
+func (w World) runProcedure(tx *state.Tx, j *model.JobRow, actor model.JobActor, waves model.Waves) (*model.RolloutRow, model.Plan, error) {
+	if err := checkEnded(tx.Before(), j); err != nil {
+		return nil, model.Plan{}, err
+	}
+	if now, open := rollout.PipelineStateOf(tx.Before(), j.OrgID, j.PipelineRun); open {
+		return nil, model.Plan{}, model.Errorf(model.Conflict, "the last run of its pipeline, %s, is %s: let it end, or cancel it", j.PipelineRun, now)
+	}
+	o, p, err := procedureOf(tx, j)
+	switch {
+	case err != nil:
+		return nil, model.Plan{}, err
+	case o != nil:
+		return w.Actions.StartRun(tx, rollout.RunRequest{Orchestration: o, Author: actor, Waves: waves})
+	case waves != model.Waves{}:
+		return nil, model.Plan{}, rollout.ErrPipelineWaves()
+	}
+	run, found, err := w.Actions.StartPipeline(tx, p, actor)
+	if err == nil {
+		j.PipelineRun = run.ID
+	}
+	return nil, found, err
+}
+
+// procedureOf returns the orchestration or else the pipeline in a job's input. Errors: Conflict, NotFound.
+func procedureOf(r state.Reader, j *model.JobRow) (o *model.OrchestrationRow, p *model.PipelineRow, err error) {
+	t, err := model.ParseJobInput(j.Document.Input)
+	switch own := lookup.OrganizationName(r, j.OrgID); {
+	case err != nil:
+	case t.Organization != own:
+		err = model.Errorf(model.Conflict, "input names organization %q: a job acts within its own, %q", t.Organization, own)
+	case t.Orchestration != "":
+		o, err = lookup.ByName[model.OrchestrationRow](r, j.OrgID, t.Orchestration)
+	default:
+		p, err = lookup.ByName[model.PipelineRow](r, j.OrgID, t.Pipeline)
+	}
+	return o, p, err
+}
+
+// checkProcedure returns Invalid if the orchestration or pipeline of a job does not exist, and Forbidden if its actor may not run it. Its
+// hosts may come later, so other errors are left to each run.
+func (w World) checkProcedure(tx *state.Tx, j *model.JobRow) error {
+	o, p, err := procedureOf(tx, j)
+	if err != nil {
+		return model.Errorf(model.Invalid, "input: %s", err.Error())
+	}
+	if err := w.Actions.MayRun(tx.Untracked(), o, p, j.Actor); model.CodeOf(err) == model.Forbidden {
+		return err
+	}
+	return nil
+}

@@ -1,0 +1,126 @@
+package orchestrate
+
+import (
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/document"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// CreatePipeline creates a pipeline with its stages and steps. Errors: NotFound (the organization), Invalid (also if it names missing
+// objects), Conflict (the name is taken).
+func CreatePipeline(tx *state.Tx, orgID string, doc model.Pipeline) (*model.PipelineRow, error) {
+	if _, err := lookup.OrganizationByID(tx, orgID); err != nil {
+		return nil, err
+	}
+	p := &model.PipelineRow{Object: model.NewObject(orgID, orgID, "")}
+	return p, putPipeline(tx, p, doc)
+}
+
+// putPipeline validates a document and stores it in the row.
+func putPipeline(tx *state.Tx, p *model.PipelineRow, doc model.Pipeline) error {
+	if err := doc.Validate(); err != nil {
+		return err
+	}
+	if doc.Name != p.Name {
+		p.Name = doc.Name
+		if err := checkNameFree(tx, p); err != nil {
+			return err
+		}
+	}
+	p.Description, p.Stages = doc.Description, nil
+	for _, stage := range doc.Stages {
+		row := model.StageRow{Name: stage.Name, Description: stage.Description, Order: stage.Order}
+		for _, step := range stage.Steps {
+			resolved, err := stepRow(tx, p.OrgID, step)
+			if err != nil {
+				return err
+			}
+			row.Steps = append(row.Steps, resolved)
+		}
+		p.Stages = append(p.Stages, row)
+	}
+	p.Sort()
+	return state.Put(tx, p)
+}
+
+// stepRow resolves the names in a step. Error: Invalid.
+func stepRow(r state.Reader, orgID string, step model.Step) (row model.StepRow, err error) {
+	row = model.StepRow{Name: step.Name, Description: step.Description, Order: step.Order}
+	if step.Webhook != "" {
+		hook, err := lookup.ByName[model.WebhookRow](r, orgID, step.Webhook)
+		if err != nil {
+			return row, model.Errorf(model.Invalid, "step %q names the webhook %.80q, which does not exist: create it first", step.Name, step.Webhook)
+		}
+		row.WebhookID = hook.ID
+		return row, nil
+	}
+	o, err := lookup.ByName[model.OrchestrationRow](r, orgID, step.Orchestration)
+	if err != nil {
+		return row, model.Errorf(model.Invalid, "step %q names the orchestration %.80q, which does not exist: create it first", step.Name, step.Orchestration)
+	}
+	row.OrchestrationID = o.ID
+	row.Hostgroups, err = hostgroupIDs(r, orgID, "orderedHostGroups", step.Hostgroups)
+	return row, err
+}
+
+// UpdatePipeline changes the fields of a pipeline that are in patch. The errors are those of CreatePipeline.
+func UpdatePipeline(tx *state.Tx, orgID, id string, patch []byte) (*model.PipelineRow, error) {
+	return EditPipeline(tx, orgID, id, func(doc *model.Pipeline) (err error) {
+		*doc, err = model.Merge(*doc, patch)
+		return err
+	})
+}
+
+// EditPipeline stores the document of a pipeline after edit has changed it. The errors are those of edit and of CreatePipeline.
+func EditPipeline(tx *state.Tx, orgID, id string, edit func(*model.Pipeline) error) (*model.PipelineRow, error) {
+	found, err := lookup.ByID[model.PipelineRow](tx, orgID, id)
+	if err != nil {
+		return nil, err
+	}
+	p, doc := *found, document.Pipeline(tx, found, lookup.Show{})
+	if err := edit(&doc); err != nil {
+		return nil, err
+	}
+	p.Version++
+	return &p, putPipeline(tx, &p, doc)
+}
+
+// ClonePipeline copies a pipeline. Errors: NotFound, Invalid, Conflict.
+func ClonePipeline(tx *state.Tx, orgID, id, name string) (*model.PipelineRow, error) {
+	found, err := lookup.ByID[model.PipelineRow](tx, orgID, id)
+	if err != nil {
+		return nil, err
+	}
+	doc := document.Pipeline(tx, found, lookup.Show{})
+	doc.Name = name
+	return CreatePipeline(tx, orgID, doc)
+}
+
+// DeletePipeline deletes a pipeline. Errors: NotFound, Conflict (it has an open run, which nobody could cancel afterwards).
+func DeletePipeline(tx *state.Tx, orgID, id string) error {
+	p, err := lookup.ByID[model.PipelineRow](tx, orgID, id)
+	if err != nil {
+		return err
+	}
+	for _, run := range state.List[model.PipelineRunRow](tx, model.ActiveRolloutsOf(orgID)) {
+		if run.PipelineID == id {
+			return model.Errorf(model.Conflict, "run %s of pipeline %q is still open: let it end, or cancel it", run.ID, p.Name)
+		}
+	}
+	state.Delete[model.PipelineRow](tx, id)
+	return nil
+}
+
+// checkNotInPipeline returns Conflict, with a list, if pipelines name the object.
+func checkNotInPipeline(r state.Reader, id, kind, name string) error {
+	using := lookup.SortedByName(state.List[model.PipelineRow](r, model.Naming(id)), func(p *model.PipelineRow) string { return p.Name })
+	if len(using) == 0 {
+		return nil
+	}
+	e := model.Errorf(model.Conflict, "%s %q is named by %d pipeline(s): change them first", kind, name, len(using))
+	for _, p := range using {
+		e.Messages = append(e.Messages, p.Name)
+	}
+	return e
+}

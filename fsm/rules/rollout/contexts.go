@@ -1,0 +1,155 @@
+package rollout
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// maxContexts is how many runs of an orchestration or a pipeline are listed.
+const maxContexts = 100
+
+// GetRun returns a run of an orchestration. Error: NotFound, also if the caller may see none of its hosts.
+func (v Viewer) GetRun(orchestrationID, id string) (*model.RolloutRow, error) {
+	ro, err := v.Get(id)
+	if err != nil || ro.Orchestration == nil || ro.Orchestration.ID != orchestrationID {
+		return nil, errNoRun()
+	}
+	return ro, nil
+}
+
+func errNoRun() error {
+	return model.Errorf(model.NotFound, "there is no such run: use a uuid from the list of contexts")
+}
+
+// Contexts returns the last runs of an orchestration without their operations, the newest first.
+func (v Viewer) Contexts(orchestrationID string) (docs []model.OrchestrationContext) {
+	for _, ro := range newestFirst(state.List[model.RolloutRow](v.State, model.RunsOf(orchestrationID))) {
+		all := v.load(ro)
+		if s, visible := v.visible(all); visible {
+			docs = append(docs, v.context(all, s, false))
+		}
+		if len(docs) == maxContexts {
+			break
+		}
+	}
+	return docs
+}
+
+// Context returns the document of a run of an orchestration. Its status is that of all hosts, also of those that the caller may not see.
+func (v Viewer) Context(ro *model.RolloutRow) model.OrchestrationContext {
+	all := v.load(ro)
+	s, _ := v.visible(all)
+	return v.context(all, s, true)
+}
+
+func (v Viewer) context(all, s status, operations bool) model.OrchestrationContext {
+	rollout, org := v.describe(all, s), lookup.OrganizationName(v.State, s.OrgID)
+	doc := model.OrchestrationContext{
+		UUID: s.ID, Organization: org, Orchestration: s.Orchestration.Name, OrchestrationVersion: s.Orchestration.Version, CreatedBy: s.Actor,
+		Created: rollout.Created, Progress: progress(all.runState(), s.Created, time.Time{}), HostQueues: []model.HostQueue{},
+		Actions: slices.DeleteFunc(all.runVerbs(v.State), func(verb string) bool { return !v.may(all, verb) }),
+	}
+	if doc.Reason = rollout.Reason; !all.state().Open() {
+		doc.Finished = rollout.Ended
+	}
+	for _, row := range slices.SortedFunc(slices.Values(s.rows), inTurnOrder) {
+		if row.Turn == nil {
+			continue
+		}
+		h := v.host(s, row)
+		queue := model.HostQueue{
+			GroupedHost: model.GroupedHost{
+				Position: row.Turn.Position, Organization: org, Environment: h.Environment, Host: h.Host, CanonicalName: h.Environment + "/" + h.Host,
+			},
+			Progress: progress(h.State, row.Started, row.Ended),
+		}
+		if queue.Reason, queue.Error = h.Reason, h.Error; h.State == model.RolloutCancelled {
+			queue.Error = "cancelled"
+		} else if h.Error != "" && h.Step != "" {
+			queue.Error = "operation " + h.Step + ": " + h.Error
+		}
+		if operations {
+			queue.Operations = v.operations(s, row, h)
+		}
+		doc.HostQueues = append(doc.HostQueues, queue)
+	}
+	return doc
+}
+
+func progress(now model.RolloutState, started, ended time.Time) model.Progress {
+	return model.Progress{State: now, Status: now.Status(), Started: model.FormatTime(started), Finished: model.FormatTime(ended)}
+}
+
+// operations returns all operations of a host, whose document is h.
+func (v Viewer) operations(s status, row *model.RolloutHostRow, h model.RolloutHost) (docs []model.OperationProgress) {
+	for i, op := range s.Orchestration.Operations {
+		result := model.OperationResult{State: model.RolloutPending}
+		if i < len(row.Turn.Begun) {
+			result = row.Turn.Begun[i]
+		} else if row.State == model.RolloutSkipped || row.State == model.RolloutCancelled {
+			result.State = row.State
+		}
+		doc := model.OperationProgress{Position: i, Title: op.Title, Progress: progress(result.State, result.Started, result.Ended)}
+		switch result.State {
+		case model.RolloutRunning:
+			doc.Reason = h.Reason
+		case model.RolloutFailed:
+			failed := *row
+			failed.Changes = result.Changes
+			_, task := v.findStep(&model.RolloutHost{}, &failed, model.TaskError)
+			doc.Error = cmp.Or(result.Reason, task.Error, "its change failed, and was deleted since")
+		default:
+			doc.Reason = result.Reason
+		}
+		docs = append(docs, doc)
+	}
+	return docs
+}
+
+// addTurn adds to the document of a host how far it is with the operations of an orchestration.
+func (v Viewer) addTurn(doc *model.RolloutHost, s status, row *model.RolloutHostRow) {
+	whole := *row
+	whole.Changes = []int{}
+	for _, op := range row.Turn.Begun {
+		whole.Changes = append(whole.Changes, op.Changes...)
+	}
+	if slices.ContainsFunc(s.Orchestration.Operations, func(op model.RunOperation) bool { return op.Action != "" && !op.Executes() }) {
+		addPatching(v.State, doc, &whole)
+	}
+	doc.Changes, doc.Step = whole.Changes, ""
+	n, last := len(row.Turn.Begun), row.Turn.Last()
+	switch e, awaits := agents.ExecutionOf(v.State, row, row.Awaits); {
+	case betweenOperations(row) && s.Halt == model.RolloutPaused:
+		doc.Reason = "the rollout is paused"
+	case betweenOperations(row):
+		doc.Reason = cmp.Or(operationWaits(v.State, s.RolloutRow, row), "its next operation is about to begin")
+	case row.State == model.RolloutPending && s.Halt == "":
+		doc.Reason = cmp.Or(runWaits(s.RolloutRow), doc.Reason)
+	case last != nil && (last.State == model.RolloutRunning || last.State == model.RolloutFailed):
+		doc.Step = fmt.Sprintf("%d of %d: %s", n, n+row.Turn.Left, s.Orchestration.Operations[n-1].Title)
+		if awaits && e.On != "" && !v.mayAt(v.MayRead, e.On) {
+			doc.Reason = ""
+		}
+	}
+}
+
+// mayAt reports whether the caller has a right at a host that exists.
+func (v Viewer) mayAt(may func(envID, hostID string) bool, hostID string) bool {
+	h, ok := state.Get[model.HostRow](v.State, hostID)
+	return ok && may(h.EnvID(), h.ID)
+}
+
+// mayContinue reports whether the caller may let the commands of an orchestration go on.
+func (v Viewer) mayContinue(s status) bool {
+	if executesOnItsHosts(s.RolloutRow) && len(v.permitted(s, v.MayExecute)) < len(s.rows) {
+		return false
+	}
+	return !slices.ContainsFunc(s.Orchestration.OtherHosts(), func(id string) bool { return !v.mayAt(v.MayExecute, id) })
+}

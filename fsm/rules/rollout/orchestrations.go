@@ -1,0 +1,271 @@
+package rollout
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// actionOrchestration is the action of the rollout of an orchestration. Only StartRun creates it.
+const actionOrchestration = "orchestration"
+
+// RunRequest asks for a run of an orchestration.
+type RunRequest struct {
+	Orchestration *model.OrchestrationRow
+	Author        model.JobActor
+	Hosts         []*model.HostRow // in their order; nil: those of the orchestration
+	Waves         model.Waves      // the fields that are set replace the orchestration's
+
+	after, pipeline string // see model.OrchestrationRun
+}
+
+// StartRun stores the rollout of an orchestration, if the author has the rights to all its operations. The results are those of Start.
+// Errors: Invalid, Forbidden, Conflict.
+func (w World) StartRun(tx *state.Tx, req RunRequest) (ro *model.RolloutRow, found model.Plan, err error) {
+	ro = orchestrate.NewRollout(tx, req.Orchestration.OrgID)
+	hosts, err := w.planRun(tx.Untracked(), ro, req)
+	if err != nil {
+		return nil, found, err
+	}
+	waves := ro.Waves
+	waves.Author = req.Author
+	if found, err = w.start(tx, ro, hosts, waves); err == nil && tx.IsDryRun() {
+		trial, tried := state.DryRun(tx.Before(), tx.Actor()), *ro
+		for _, h := range hosts[:min(len(hosts), maxTried)] {
+			operations, _ := w.tryOperations(trial, &tried, h.ID) // found has the error
+			found.Operations = append(found.Operations, model.PlanOperations{Host: environmentName(tx, h.EnvID()) + "/" + h.Name, Operations: operations})
+		}
+	}
+	return ro, found, err
+}
+
+// planRun makes ro the rollout of a run, and returns its hosts. Errors: Invalid, Forbidden.
+func (w World) planRun(r state.Reader, ro *model.RolloutRow, req RunRequest) (_ []*model.HostRow, err error) {
+	o, hosts := req.Orchestration, req.Hosts
+	if hosts == nil {
+		if hosts, err = w.HostsOf(r, o, req.Author); err != nil {
+			return nil, err
+		}
+		ro.Query = o.Query
+	}
+	switch {
+	case len(o.Operations) == 0:
+		return nil, model.Errorf(model.Invalid, "orchestration %q has no operations: add some to applicationsOperations", o.Name)
+	case len(hosts) == 0:
+		return nil, model.Errorf(model.Invalid, "orchestration %q has no hosts: give it a query that matches some, or host groups with hosts", o.Name)
+	}
+	ro.Title, ro.Action = "Orchestration "+o.Name, &model.HostAction{Action: actionOrchestration}
+	ro.Orchestration = &model.OrchestrationRun{ID: o.ID, Name: o.Name, Version: o.Version, Author: req.Author, After: req.after, Pipeline: req.pipeline}
+	ro.Waves = model.Waves{ // even with the batch all, so that its hosts wait for runs of the same orchestration
+		Batch: cmp.Or(req.Waves.Batch, o.Waves.Batch, "1"), MaxFailures: cmp.Or(req.Waves.MaxFailures, o.Waves.MaxFailures, 1),
+		Canary: req.Waves.Canary, Check: cmp.Or(req.Waves.Check, o.Waves.Check), Soak: cmp.Or(req.Waves.Soak, o.Waves.Soak),
+	}
+	if ro.Orchestration.Operations, err = w.resolve(r, o, req.Author); err != nil {
+		return nil, err
+	}
+	return hosts, w.checkHosts(r, ro, hosts)
+}
+
+// HostsOf returns the hosts of an orchestration in their order. A query selects only those that the actor may read. Error: Invalid.
+func (w World) HostsOf(r state.Reader, o *model.OrchestrationRow, actor model.JobActor) ([]*model.HostRow, error) {
+	if o.Query == "" {
+		return groupedHosts(r, o.Hostgroups), nil
+	}
+	if w.Select == nil {
+		return nil, model.Errorf(model.Unavailable, "this server cannot select hosts")
+	}
+	return w.Select(state.Committed(r), o.OrgID, actor, o.Query)
+}
+
+// groupedHosts returns the hosts of groups in their order, each once. The result is not nil.
+func groupedHosts(r state.Reader, groups []string) []*model.HostRow {
+	hosts, seen := []*model.HostRow{}, map[string]bool{}
+	for _, id := range groups {
+		g, ok := state.Get[model.HostgroupRow](r, id)
+		if !ok {
+			continue
+		}
+		for _, hostID := range g.Hosts {
+			if h, err := lookup.ByID[model.HostRow](r, g.OrgID, hostID); err == nil && !seen[hostID] {
+				hosts, seen[hostID] = append(hosts, h), true
+			}
+		}
+	}
+	return hosts
+}
+
+// ValidateOperations checks what model.Orchestration.Validate leaves to the actions. Error: Invalid.
+func ValidateOperations(r state.Reader, o *model.OrchestrationRow) error {
+	for i, op := range o.Operations {
+		a := actionOfOperation(r, op)
+		if _, err := rebootArguments(&a); err != nil {
+			return model.Errorf(model.Invalid, "operation %d: %s", i+1, err.Error())
+		}
+	}
+	return nil
+}
+
+// resolve returns the operations for a run. A host on which the author may not run commands is reported like one that does not exist.
+func (w World) resolve(r state.Reader, o *model.OrchestrationRow, author model.JobActor) (all []model.RunOperation, err error) {
+	for i, row := range o.Operations {
+		op := model.RunOperation{OperationRow: row, Title: operationTitle(r, row)}
+		if row.Host != "" {
+			h := hostNamed(r, o.OrgID, row.Host)
+			if h == nil || !w.mayExecute(r, author, h) {
+				return nil, model.Errorf(model.Forbidden, "operation %d of orchestration %q: there is no host %s on which %s may run commands", i+1, o.Name, row.Host, author.Name)
+			}
+			op.HostID = h.ID
+		}
+		all = append(all, op)
+	}
+	return all, ValidateOperations(r, o)
+}
+
+// hostNamed returns the host ENVIRONMENT/HOST, or nil.
+func hostNamed(r state.Reader, orgID, name string) *model.HostRow {
+	envName, hostName, _ := strings.Cut(name, "/")
+	env, err := lookup.ByName[model.EnvironmentRow](r, orgID, envName)
+	if err != nil {
+		return nil
+	}
+	h, _ := lookup.HostByName(r, orgID, env.ID, hostName) // nil after an error
+	return h
+}
+
+// operationTitle describes an operation without the arguments of its command.
+func operationTitle(r state.Reader, op model.OperationRow) string {
+	a := actionOfOperation(r, op)
+	title, _ := describe(&a) // only the verbs of services may be unknown to it
+	switch {
+	case op.ServiceAction != nil:
+		title = "Service " + a.Name + " of " + a.Application + ": " + a.Verb
+	case op.Action == model.OperationCheck:
+		title = "Check with " + a.Program()
+	}
+	if op.Host != "" {
+		title += " on " + op.Host
+	}
+	return model.PlainText(title)
+}
+
+// checkHosts checks the rights of a run's author at its hosts, and that they have the values for its commands. Errors: Forbidden, Invalid.
+func (w World) checkHosts(r state.Reader, ro *model.RolloutRow, hosts []*model.HostRow) error {
+	run, right, what := ro.Orchestration, model.RightOperate, "change"
+	if executesOnItsHosts(ro) {
+		right, what = model.RightExecute, "run commands on"
+	}
+	refused := slices.DeleteFunc(slices.Clone(hosts), func(h *model.HostRow) bool { return w.may(r, run.Author, h, right) })
+	if len(refused) > 0 {
+		return &orchestrate.InUseError{Hosts: refused, Refused: model.Errorf(model.Forbidden,
+			"%s may not %s %d of the %d hosts of orchestration %q: ask somebody who may", run.Author.Name, what, len(refused), len(hosts), run.Name)}
+	}
+	for _, h := range hosts {
+		for i, op := range run.Operations {
+			if _, err := interpolate(r, op.Argv, h); err != nil && hasMachine(r, h.ID) {
+				return model.Errorf(model.Invalid, "operation %d of orchestration %q, for host %q: %s", i+1, run.Name, h.Name, err.Error())
+			}
+		}
+	}
+	return nil
+}
+
+// executesOnItsHosts reports whether a rollout is an orchestration whose hosts run commands in their turns.
+func executesOnItsHosts(ro *model.RolloutRow) bool {
+	own := func(op model.RunOperation) bool { return op.Executes() && op.HostID == "" }
+	return ro.Orchestration != nil && (ro.Waves.Check != "" || slices.ContainsFunc(ro.Orchestration.Operations, own))
+}
+
+// sameOrchestration reports whether two rollouts are runs of one orchestration.
+func sameOrchestration(a, b *model.RolloutRow) bool {
+	return a.Orchestration != nil && b.Orchestration != nil && a.Orchestration.ID == b.Orchestration.ID
+}
+
+// What can be done with a run, besides pausing, resuming and cancelling it.
+const (
+	VerbRestart = "restart" // continue at the operations that have failed
+	VerbSkip    = "skip"    // continue without the hosts that have failed, or without the one that the run waits for
+)
+
+// runVerbs returns what can be done with a run now.
+func (s status) runVerbs(r state.Reader) []string {
+	now, all := s.state(), s.verbs(r)
+	verbs := slices.DeleteFunc(slices.Clone(all), func(verb string) bool {
+		return verb == VerbRetry || verb == VerbResume && now == model.RolloutStopped
+	})
+	if slices.Contains(all, VerbRetry) || now == model.RolloutStopped && s.Outcome == "" {
+		verbs = append(verbs, VerbRestart)
+	}
+	if len(s.skippable(r)) > 0 {
+		verbs = append(verbs, VerbSkip)
+	}
+	return verbs
+}
+
+// skippable returns the hosts that have failed, or else the next one if it cannot begin.
+func (s status) skippable(r state.Reader) []*model.RolloutHostRow {
+	if s.Outcome != "" || s.Halt == model.RolloutPaused || s.planning {
+		return nil
+	}
+	rows := s.where(func(row *model.RolloutHostRow) bool { return row.State == model.RolloutFailed })
+	pending := s.in(model.RolloutPending)
+	if len(rows) > 0 || len(pending) == 0 || s.Halt != "" || s.has(model.RolloutRunning) || runWaits(s.RolloutRow) != "" {
+		return rows
+	}
+	if next := slices.MinFunc(pending, inTurnOrder); s.waitsFor(r, next) != "" {
+		return []*model.RolloutHostRow{next}
+	}
+	return nil
+}
+
+// ControlRun is Control for the run of an orchestration, with VerbRestart and VerbSkip in place of VerbRetry. Error: Conflict.
+func ControlRun(tx *state.Tx, old *model.RolloutRow, verb string) (*model.RolloutRow, error) {
+	view := tx.Before()
+	s := load(view, old)
+	verbs := s.runVerbs(view)
+	if verb == VerbSkip && !slices.Contains(verbs, verb) { // no host is to blame for the stop
+		verb = VerbRestart
+	}
+	switch {
+	case !slices.Contains(verbs, verb):
+		return nil, errVerb(verb, s.ID, s.runState(), verbs)
+	case verb == VerbRestart && s.has(model.RolloutFailed):
+		return Control(tx, old, VerbRetry, "")
+	case verb == VerbRestart:
+		return Control(tx, old, VerbResume, "")
+	case verb != VerbSkip:
+		return Control(tx, old, verb, "")
+	}
+	for _, found := range s.skippable(view) {
+		row, ok := unchanged[model.RolloutHostRow](tx, view, found.Key())
+		if !ok {
+			continue
+		}
+		why := "it could not begin"
+		if row.State == model.RolloutFailed {
+			why = "it has failed"
+		}
+		row.State, row.Reason, row.Changes, row.Ended = model.RolloutSkipped, "left out by "+tx.Actor()+", since "+why, nil, tx.Now()
+		if err := state.Put(tx, row); err != nil {
+			return nil, err
+		}
+	}
+	ro := *old
+	ro.Active, ro.Epoch, ro.Halt, ro.Reason = true, tx.Epoch(), "", ""
+	return &ro, state.Put(tx, &ro)
+}
+
+func errVerb(verb, id string, now model.RolloutState, verbs []string) error {
+	why := "its state is " + string(now)
+	if len(verbs) > 0 {
+		why += "; you can " + strings.Join(verbs, " or ") + " it"
+	}
+	return model.Errorf(model.Conflict, "cannot %s run %s: %s", verb, id, why)
+}
+
+// runState is like state, but a run is cancelled at once, while its last operations may still go on.
+func (s status) runState() model.RolloutState { return cmp.Or(s.Outcome, s.state()) }

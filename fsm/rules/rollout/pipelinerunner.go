@@ -1,0 +1,185 @@
+package rollout
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/notify"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/limits"
+)
+
+// pollCalls is how often the PipelineRunner looks whether a slow webhook has answered.
+const pollCalls = 100 * time.Millisecond
+
+// keptPipelineRuns is how many runs of pipelines that have ended an organization keeps.
+const keptPipelineRuns = 1000
+
+// PipelineRunner is the leader's duty that gives the steps of pipelines their turns. The Runner carries their orchestrations out.
+type PipelineRunner struct {
+	Store orchestrate.Store
+	World World
+	Log   *slog.Logger
+	// Call sends one request to a webhook, signed with id. The record has an error unless the answer was 2xx.
+	Call func(ctx context.Context, w *model.Webhook, id string) model.DeliveryRecord
+
+	slow *limits.Background // nil outside of Run
+}
+
+// Run works until ctx ends. A slow webhook delays only the pipelines of its organization.
+func (u PipelineRunner) Run(ctx context.Context) error {
+	u.slow = &limits.Background{}
+	defer u.slow.Wait()
+	repeatSteps(ctx, u.Step, func(err error) { u.Log.Warn("a pipeline cannot continue yet", "error", err) })
+	return nil
+}
+
+// Step advances the oldest run of each organization that can continue. The results are those of Runner.Step.
+func (u PipelineRunner) Step(ctx context.Context, ws *state.WatchSet) (idle time.Duration, err error) {
+	view, err := u.Store.View(ctx)
+	if err != nil {
+		return afterError, err
+	}
+	view, idle = view.Watched(ws), maxIdle
+	served := map[string]bool{}
+	for _, run := range slices.Backward(newestRunsFirst(state.List[model.PipelineRunRow](view, model.ActiveRollouts))) {
+		if served[run.OrgID] || !lookup.OrganizationThere(view, run.OrgID) || lookup.Suspended(view, run.OrgID) || !stepIsDue(view, run) {
+			continue
+		}
+		// While a call is under way, Do does not run advance. So a running webhook that advance finds has lost its caller.
+		failed := u.slow.Do(run.OrgID, func() error { return u.advance(ctx, view, run.Key()) })
+		switch {
+		case errors.Is(failed, limits.ErrPending):
+			idle, served[run.OrgID] = min(idle, pollCalls), true
+		case failed != nil:
+			err = errors.Join(err, fmt.Errorf("run %s: %w", run.Key(), failed))
+		default:
+			idle, served[run.OrgID] = 0, true
+		}
+	}
+	return idle, err
+}
+
+// stepIsDue reports whether the current step of a run is to begin or to end.
+func stepIsDue(r state.Reader, run *model.PipelineRunRow) bool {
+	switch step := run.Steps[run.At]; step.State {
+	case model.RolloutPending:
+		return pipelineState(r, run) == model.RolloutRunning
+	case model.RolloutRunning:
+		return step.WebhookID != "" || stepState(r, run, step) == model.RolloutSucceeded
+	}
+	return false
+}
+
+// advance begins or ends the current step of a run that is as in the view. A webhook is called only after the commit that marks its step
+// as running has succeeded, so no leader calls it again.
+func (u PipelineRunner) advance(ctx context.Context, view *state.View, key string) error {
+	var hook *model.WebhookRow
+	var call string
+	err := u.Store.Update(ctx, func(tx *state.Tx) (err error) {
+		hook = nil
+		run, ok := unchanged[model.PipelineRunRow](tx, view, key)
+		if !ok {
+			return nil
+		}
+		tx.SetActor(run.Actor)
+		switch step := &run.Steps[run.At]; {
+		case step.State == model.RolloutRunning && step.WebhookID != "":
+			err = failStep(tx, run, "interrupted: the leader changed or could not store the answer, so it is unknown whether the webhook was called")
+		case step.State == model.RolloutRunning:
+			endStep(tx, run, model.RolloutSucceeded)
+		case step.WebhookID != "":
+			hook, err = u.World.beginCall(tx, run)
+			call = step.Call
+		default:
+			err = beginOrchestration(tx, run)
+		}
+		if err != nil {
+			return err
+		}
+		return state.Put(tx, run)
+	})
+	if err != nil || hook == nil {
+		return err
+	}
+	record := u.Call(ctx, &hook.Document, call)
+	record.Object = "webhooks/" + hook.Name
+	return u.Store.Update(ctx, func(tx *state.Tx) error { return endCall(tx, key, hook, call, record) })
+}
+
+// beginOrchestration lets the rollout of the current step go.
+func beginOrchestration(tx *state.Tx, run *model.PipelineRunRow) error {
+	step := &run.Steps[run.At]
+	step.State, step.Started = model.RolloutRunning, tx.Now()
+	ro, ok := state.Edit[model.RolloutRow](tx, model.RolloutKey(run.OrgID, step.Rollout))
+	if !ok {
+		return nil
+	}
+	ro.Orchestration.Pipeline, ro.Epoch = "", run.Epoch
+	return state.Put(tx, ro)
+}
+
+// beginCall marks the current step as running, and returns its webhook. It returns nil if it has failed the step instead.
+func (w World) beginCall(tx *state.Tx, run *model.PipelineRunRow) (*model.WebhookRow, error) {
+	step := &run.Steps[run.At]
+	step.State, step.Started = model.RolloutRunning, tx.Now()
+	hook, err := w.webhookOf(tx, run, step.WebhookID)
+	if err != nil {
+		return nil, failStep(tx, run, "not called: "+err.Error())
+	}
+	hook, step.Call, err = notify.StartRun(tx, run.OrgID, hook.Name)
+	return hook, err
+}
+
+func endCall(tx *state.Tx, key string, hook *model.WebhookRow, call string, record model.DeliveryRecord) error {
+	run, ok := state.Edit[model.PipelineRunRow](tx, key)
+	if !ok || run.Steps[run.At].Call != call || run.Steps[run.At].State != model.RolloutRunning {
+		return nil
+	}
+	tx.SetActor(run.Actor)
+	err := notify.RecordRun(tx, hook, []model.DeliveryRecord{record})
+	if record.Error == "" {
+		endStep(tx, run, model.RolloutSucceeded)
+	} else {
+		err = errors.Join(err, failStep(tx, run, "webhook "+hook.Name+": "+record.Error))
+	}
+	if err != nil {
+		return err
+	}
+	return state.Put(tx, run)
+}
+
+func failStep(tx *state.Tx, run *model.PipelineRunRow, why string) error {
+	step := &run.Steps[run.At]
+	step.State, step.Ended, step.Error = model.RolloutFailed, tx.Now(), model.PlainText(why)
+	return notify.Organization(tx, model.NoticeError, run.OrgID, "pipeline "+run.Name, "run "+run.ID+" has stopped at step "+step.Name+": "+step.Error)
+}
+
+// deleteOldPipelineRuns deletes the runs of an organization's pipelines that have ended and are too old or too many.
+func deleteOldPipelineRuns(ctx context.Context, store orchestrate.Store, view *state.View, orgID string) error {
+	var old []string
+	for i, run := range newestRunsFirst(state.List[model.PipelineRunRow](view, model.ObjectsOf(orgID))) {
+		if run.Outcome != "" && (i >= keptPipelineRuns || view.Now().Sub(run.Created) >= keptAge) {
+			old = append(old, run.Key())
+		}
+	}
+	for some := range slices.Chunk(old, commitRows) {
+		err := store.Update(ctx, func(tx *state.Tx) error {
+			for _, key := range some {
+				state.Delete[model.PipelineRunRow](tx, key)
+			}
+			return nil
+		})
+		if err != nil {
+			return fmt.Errorf("delete old runs of pipelines: %w", err)
+		}
+	}
+	return nil
+}

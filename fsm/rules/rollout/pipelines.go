@@ -1,0 +1,349 @@
+package rollout
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// maxOpenPipelines is how many runs of pipelines an organization may have open.
+const maxOpenPipelines = 50
+
+// StartPipeline stores a run of a pipeline, and a rollout for each of its orchestrations, which waits for its turn. So the rights and the
+// hosts of all steps are checked now. It cancels an earlier run that has failed. The plan is empty outside of a dry run. Errors: Invalid,
+// Forbidden, Conflict (it is running).
+func (w World) StartPipeline(tx *state.Tx, p *model.PipelineRow, author model.JobActor) (*model.PipelineRunRow, model.Plan, error) {
+	run := &model.PipelineRunRow{
+		ID: strings.ToLower(model.NewID()[:12]), OrgID: p.OrgID, PipelineID: p.ID, Name: p.Name, Author: author, Actor: tx.Actor(), Created: tx.Now(), Epoch: tx.Epoch(),
+	}
+	found := model.Plan{Description: "Pipeline " + p.Name, Selected: []string{}}
+	if err := endEarlierRun(tx, p); err != nil {
+		return nil, found, err
+	}
+	for _, stage := range p.Stages {
+		for _, step := range stage.Steps {
+			planned, err := w.addStep(tx, run, stage.Name, step)
+			if err != nil {
+				return nil, found, err
+			}
+			addToPlan(&found, planned, stage.Name+"/"+step.Name)
+		}
+	}
+	if len(run.Steps) == 0 {
+		return nil, found, model.Errorf(model.Invalid, "pipeline %q has no steps: add a stage with a step", p.Name)
+	}
+	return run, found, state.Put(tx, run)
+}
+
+// ErrPipelineWaves returns the error for a request that gives waves to a pipeline.
+func ErrPipelineWaves() error {
+	return model.Errorf(model.Invalid, "a pipeline takes no batch, max_failures, canary, check or soak: give waves to its orchestrations; nothing was done")
+}
+
+// MayRun returns the error of a run of an orchestration, or else of a pipeline, as far as its rights and hosts decide. It writes nothing.
+func (w World) MayRun(r state.Reader, o *model.OrchestrationRow, p *model.PipelineRow, author model.JobActor) error {
+	if o != nil {
+		_, err := w.planRun(r, &model.RolloutRow{}, RunRequest{Orchestration: o, Author: author})
+		return err
+	}
+	for _, stage := range p.Stages {
+		for _, step := range slices.DeleteFunc(slices.Clone(stage.Steps), func(step model.StepRow) bool { return step.WebhookID != "" }) {
+			req, err := stepRequest(r, p.OrgID, step, author)
+			if err == nil {
+				_, err = w.planRun(r, &model.RolloutRow{}, req)
+			}
+			if model.CodeOf(err) == model.Forbidden {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// stepRequest returns the request for the orchestration of a step.
+func stepRequest(r state.Reader, orgID string, step model.StepRow, author model.JobActor) (req RunRequest, err error) {
+	if req.Author = author; len(step.Hostgroups) > 0 {
+		req.Hosts = groupedHosts(r, step.Hostgroups)
+	}
+	req.Orchestration, err = lookup.ByID[model.OrchestrationRow](r, orgID, step.OrchestrationID)
+	return req, err
+}
+
+// endEarlierRun cancels the open run of a pipeline if it has failed. Error: Conflict.
+func endEarlierRun(tx *state.Tx, p *model.PipelineRow) error {
+	open := state.List[model.PipelineRunRow](tx, model.ActiveRolloutsOf(p.OrgID))
+	i := slices.IndexFunc(open, func(run *model.PipelineRunRow) bool { return run.PipelineID == p.ID })
+	switch {
+	case i < 0 && len(open) >= maxOpenPipelines:
+		return model.Errorf(model.Conflict, "the organization has %d open runs of pipelines: wait for some, or cancel them", len(open))
+	case i < 0:
+		return nil
+	}
+	if now := pipelineState(tx.Before(), open[i]); now != model.RolloutFailed {
+		return model.Errorf(model.Conflict, "run %s of pipeline %q is still %s: let it end, or cancel it", open[i].ID, p.Name, now)
+	}
+	_, err := ControlPipeline(tx, open[i], VerbCancel)
+	return err
+}
+
+func (w World) addStep(tx *state.Tx, run *model.PipelineRunRow, stage string, step model.StepRow) (found model.Plan, err error) {
+	added := model.RunStep{Stage: stage, Name: step.Name, State: model.RolloutPending}
+	if step.WebhookID != "" {
+		hook, err := w.webhookOf(tx.Untracked(), run, step.WebhookID)
+		if err != nil {
+			return found, err
+		}
+		added.Webhook, added.WebhookID = hook.Name, hook.ID
+		run.Steps = append(run.Steps, added)
+		return model.Plan{Operations: []model.PlanOperations{{Webhook: hook.Name}}}, nil
+	}
+	req, err := stepRequest(tx, run.OrgID, step, run.Author)
+	if err != nil {
+		return found, err
+	}
+	req.pipeline = run.ID
+	ro, found, err := w.StartRun(tx, req)
+	if err != nil {
+		return found, err
+	}
+	added.Orchestration, added.Rollout = req.Orchestration.Name, ro.ID
+	run.Steps = append(run.Steps, added)
+	return found, nil
+}
+
+// webhookOf returns a webhook that the author of a run may call. Errors: Forbidden, Conflict.
+func (w World) webhookOf(r state.Reader, run *model.PipelineRunRow, id string) (*model.WebhookRow, error) {
+	organization := &model.HostRow{Object: model.Object{OrgID: run.OrgID}} // without an environment and an id, the rights there count
+	if !w.may(r, run.Author, organization, model.RightOperate) {
+		return nil, model.Errorf(model.Forbidden, "%s may not call the webhooks of the organization", run.Author.Name)
+	}
+	hook, err := lookup.ByID[model.WebhookRow](r, run.OrgID, id)
+	if err != nil {
+		return nil, model.Errorf(model.Conflict, "the webhook was deleted")
+	}
+	return hook, nil
+}
+
+// addToPlan adds the plan of a step to that of its pipeline.
+func addToPlan(all *model.Plan, one model.Plan, step string) {
+	for _, operations := range one.Operations {
+		operations.Step = step
+		all.Operations = append(all.Operations, operations)
+	}
+	for _, groups := range [][]model.PlanGroup{one.Skipped, one.Refused} {
+		for i := range groups {
+			groups[i].Reason = step + ": " + groups[i].Reason
+		}
+	}
+	all.Skipped, all.Refused = append(all.Skipped, one.Skipped...), append(all.Refused, one.Refused...)
+	all.Selected = append(all.Selected, one.Selected...)
+	slices.Sort(all.Selected)
+	all.Selected = slices.Compact(all.Selected)
+	all.Count = min(all.Count+one.Count, len(all.Selected))
+	all.LeftOut = min(all.LeftOut+one.LeftOut, all.Count)
+}
+
+// rolloutOf returns the rollout of a step with its hosts, if it has one.
+func rolloutOf(r state.Reader, run *model.PipelineRunRow, step model.RunStep) (status, bool) {
+	ro, ok := state.Get[model.RolloutRow](r, model.RolloutKey(run.OrgID, step.Rollout))
+	if !ok {
+		return status{}, false
+	}
+	return load(r, ro), true
+}
+
+// stepState returns the state of a step. That of a running orchestration is the state of its rollout.
+func stepState(r state.Reader, run *model.PipelineRunRow, step model.RunStep) model.RolloutState {
+	if step.State != model.RolloutRunning {
+		return step.State
+	}
+	if step.Rollout == "" {
+		return cmp.Or(run.Outcome, step.State)
+	}
+	if s, ok := rolloutOf(r, run, step); ok {
+		return s.runState()
+	}
+	return model.RolloutFailed
+}
+
+// pipelineState returns the state of a run. A restore pauses it, since its next steps may have run after the snapshot.
+func pipelineState(r state.Reader, run *model.PipelineRunRow) model.RolloutState {
+	if run.Outcome != "" {
+		return run.Outcome
+	}
+	switch now := stepState(r, run, run.Steps[run.At]); {
+	case now.Status() == model.RunError:
+		return model.RolloutFailed
+	case now == model.RolloutPaused || run.Paused || run.Epoch < r.Epoch():
+		return model.RolloutPaused
+	}
+	return model.RolloutRunning
+}
+
+// PipelineStateOf returns the state of a run of a pipeline, and whether it can still go on. The state is "" if the run does not exist.
+func PipelineStateOf(r state.Reader, orgID, id string) (now model.RolloutState, open bool) {
+	run, ok := state.Get[model.PipelineRunRow](r, model.RolloutKey(orgID, id))
+	if !ok {
+		return "", false
+	}
+	return pipelineState(r, run), run.Outcome == ""
+}
+
+// pipelineVerbs returns what can be done with a run now.
+func pipelineVerbs(r state.Reader, run *model.PipelineRunRow) []string {
+	switch now := pipelineState(r, run); {
+	case run.Outcome != "":
+		return []string{}
+	case now == model.RolloutRunning:
+		return []string{VerbPause, VerbCancel}
+	case now == model.RolloutPaused:
+		return []string{VerbResume, VerbCancel}
+	}
+	step := run.Steps[run.At]
+	if s, ok := rolloutOf(r, run, step); step.Rollout != "" && (!ok || s.Outcome != "") {
+		return []string{VerbCancel, VerbSkip}
+	}
+	return []string{VerbCancel, VerbRestart, VerbSkip}
+}
+
+// ControlPipeline is ControlRun for the run of a pipeline. VerbSkip leaves out the failed hosts of an orchestration, a failed webhook, or an
+// orchestration that was cancelled. Error: Conflict.
+func ControlPipeline(tx *state.Tx, old *model.PipelineRunRow, verb string) (*model.PipelineRunRow, error) {
+	view := tx.Before()
+	if verbs := pipelineVerbs(view, old); !slices.Contains(verbs, verb) {
+		return nil, errVerb(verb, old.ID, pipelineState(view, old), verbs)
+	}
+	run, _ := state.Edit[model.PipelineRunRow](tx, old.Key())
+	run.Epoch, run.Paused = tx.Epoch(), verb == VerbPause
+	step := &run.Steps[run.At]
+	s, orchestrates := rolloutOf(view, run, *step)
+	var err error
+	switch {
+	case verb == VerbCancel:
+		err = cancelSteps(tx, run)
+	case step.State == model.RolloutPending:
+	case verb == VerbPause || verb == VerbResume:
+		if orchestrates && slices.Contains(s.runVerbs(view), verb) {
+			_, err = ControlRun(tx, s.RolloutRow, verb)
+		}
+	case orchestrates && s.Outcome == "":
+		_, err = ControlRun(tx, s.RolloutRow, verb)
+	case verb == VerbSkip:
+		endStep(tx, run, model.RolloutSkipped)
+	default:
+		step.State, step.Error, step.Ended = model.RolloutPending, "", time.Time{}
+	}
+	if err != nil {
+		return nil, err
+	}
+	return run, state.Put(tx, run)
+}
+
+func cancelSteps(tx *state.Tx, run *model.PipelineRunRow) error {
+	run.Outcome, run.Ended = model.RolloutCancelled, tx.Now()
+	for i := run.At; i < len(run.Steps); i++ {
+		step := &run.Steps[i]
+		if step.State == model.RolloutPending {
+			step.State = model.RolloutCancelled
+		}
+		if s, ok := rolloutOf(tx.Before(), run, *step); ok && slices.Contains(s.verbs(tx.Before()), VerbCancel) {
+			if _, err := Control(tx, s.RolloutRow, VerbCancel, ""); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// endStep gives the turn to the next step, or ends the run after the last.
+func endStep(tx *state.Tx, run *model.PipelineRunRow, result model.RolloutState) {
+	run.Steps[run.At].State, run.Steps[run.At].Ended = result, tx.Now()
+	switch {
+	case run.Outcome != "":
+	case run.At+1 < len(run.Steps):
+		run.At++
+	default:
+		run.Outcome, run.Ended = model.RolloutSucceeded, tx.Now()
+	}
+}
+
+// GetPipelineRun returns a run of a pipeline. Error: NotFound.
+func (v Viewer) GetPipelineRun(pipelineID, id string) (*model.PipelineRunRow, error) {
+	run, ok := state.Get[model.PipelineRunRow](v.State, model.RolloutKey(v.OrgID, id))
+	if !ok || run.PipelineID != pipelineID {
+		return nil, errNoRun()
+	}
+	return run, nil
+}
+
+// MayPipeline reports whether the caller has the right to a verb at the organization, and for all rollouts that remain of a run.
+func (v Viewer) MayPipeline(run *model.PipelineRunRow, verb string) bool {
+	return v.MayOperate("", "") && !slices.ContainsFunc(run.Steps[run.At:], func(step model.RunStep) bool {
+		ro, ok := state.Get[model.RolloutRow](v.State, model.RolloutKey(run.OrgID, step.Rollout))
+		return ok && !v.May(ro, verb)
+	})
+}
+
+// PipelineContexts returns the last runs of a pipeline, the newest first.
+func (v Viewer) PipelineContexts(pipelineID string) (docs []model.PipelineContext) {
+	runs := newestRunsFirst(state.List[model.PipelineRunRow](v.State, model.RunsOf(pipelineID)))
+	for _, run := range runs[:min(len(runs), maxContexts)] {
+		docs = append(docs, v.PipelineContext(run))
+	}
+	return docs
+}
+
+func newestRunsFirst(runs []*model.PipelineRunRow) []*model.PipelineRunRow {
+	slices.SortFunc(runs, func(a, b *model.PipelineRunRow) int {
+		return cmp.Or(b.Created.Compare(a.Created), cmp.Compare(b.ID, a.ID))
+	})
+	return runs
+}
+
+// PipelineContext returns the document of a run of a pipeline. It names no hosts.
+func (v Viewer) PipelineContext(run *model.PipelineRunRow) model.PipelineContext {
+	doc := model.PipelineContext{
+		UUID: run.ID, Organization: lookup.OrganizationName(v.State, run.OrgID), Pipeline: run.Name, CreatedBy: run.Actor, Created: model.FormatTime(run.Created),
+		Progress: progress(pipelineState(v.State, run), run.Created, run.Ended),
+		Actions:  slices.DeleteFunc(pipelineVerbs(v.State, run), func(verb string) bool { return !v.MayPipeline(run, verb) }),
+	}
+	if run.Outcome == "" && run.Epoch < v.State.Epoch() {
+		doc.Reason = "the cluster was restored or began a new epoch: check that its next steps have not run meanwhile"
+	}
+	for i, step := range run.Steps {
+		one := v.stepContext(run, step)
+		if i == 0 || run.Steps[i-1].Stage != step.Stage {
+			doc.Stages = append(doc.Stages, model.StageContext{Position: len(doc.Stages), Name: step.Stage, Progress: one.Progress})
+		}
+		stage := &doc.Stages[len(doc.Stages)-1]
+		if one.Position = len(stage.Steps); stage.Status == model.RunStopped { // its earlier steps are done, so this one decides
+			started := stage.Started
+			stage.Progress = one.Progress
+			if stage.Started = started; one.State == model.RolloutPending {
+				stage.State, stage.Status = model.RolloutRunning, model.RunRunning
+			}
+		}
+		stage.Steps = append(stage.Steps, one)
+		if i == run.At && doc.State == model.RolloutFailed {
+			doc.Error = fmt.Sprintf("step %s/%s: %s", step.Stage, step.Name, one.Error)
+		}
+	}
+	return doc
+}
+
+func (v Viewer) stepContext(run *model.PipelineRunRow, step model.RunStep) model.StepContext {
+	doc := model.StepContext{
+		Name: step.Name, Webhook: step.Webhook, Orchestration: step.Orchestration, OrchestrationContext: step.Rollout,
+		Progress: progress(stepState(v.State, run, step), step.Started, step.Ended),
+	}
+	if doc.Error = step.Error; step.State == model.RolloutRunning && step.Rollout != "" && doc.Status == model.RunError {
+		doc.Error = "the state of its rollout is " + string(doc.State) + ": see muster rollout show " + step.Rollout
+	}
+	return doc
+}

@@ -1,0 +1,132 @@
+package rollout
+
+import (
+	"bytes"
+	"cmp"
+	"slices"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// trigger is a setting that a write changes.
+type trigger struct {
+	key     string
+	reaches func(*model.HostRow) bool
+}
+
+// Trigger starts each orchestration once whose handlers name a setting that a request changes, on those of its hosts that have the setting.
+// write is the rollout of the request, or nil; the runs begin after it. The errors are those of StartRun.
+func (w World) Trigger(tx *state.Tx, orgID string, write *model.RolloutRow, author model.JobActor) (runs []*model.RolloutRow, err error) {
+	r := tx.Untracked()
+	triggers := changedSettings(tx, write)
+	if len(triggers) == 0 {
+		return nil, nil
+	}
+	for _, o := range triggerable(r, orgID) {
+		hosts, err := w.triggeredHosts(r, o, triggers, author)
+		if err != nil {
+			return nil, err
+		}
+		if len(hosts) == 0 {
+			continue
+		}
+		req := RunRequest{Orchestration: o, Author: author, Hosts: hosts}
+		if write != nil {
+			req.after = write.ID
+		}
+		ro, _, err := w.StartRun(tx, req)
+		if err != nil {
+			return nil, err
+		}
+		runs = append(runs, ro)
+	}
+	return runs, nil
+}
+
+// Impact returns the orchestrations that a change of a setting would start, with the hosts that the actor may change.
+func (w World) Impact(r state.Reader, owner model.Owner, key string, actor model.JobActor) []model.OrchestrationImpact {
+	all := []model.OrchestrationImpact{}
+	for _, o := range triggerable(r, owner.OrgID) {
+		impact := model.OrchestrationImpact{Orchestration: model.ImpactedOrchestration{Name: o.Name}}
+		hosts, _ := w.triggeredHosts(r, o, []trigger{{key, below(r, owner)}}, actor) // the write would return the error
+		for _, h := range hosts {
+			if w.may(r, actor, h, model.RightOperate) {
+				impact.Hosts = append(impact.Hosts, model.ImpactedHost{Name: h.Name, Environment: environmentName(r, h.EnvID())})
+			}
+		}
+		for i, op := range o.Operations {
+			impact.Orchestration.Operations = append(impact.Orchestration.Operations, op.Document(i, lookup.ApplicationName(r, op.AppID)))
+		}
+		if len(impact.Hosts) > 0 {
+			all = append(all, impact)
+		}
+	}
+	return all
+}
+
+// triggerable returns the orchestrations with handlers and operations, by name.
+func triggerable(r state.Reader, orgID string) []*model.OrchestrationRow {
+	all := slices.DeleteFunc(state.List[model.OrchestrationRow](r, model.TriggeredOf(orgID)), func(o *model.OrchestrationRow) bool { return len(o.Operations) == 0 })
+	return lookup.SortedByName(all, func(o *model.OrchestrationRow) string { return o.Name })
+}
+
+func (w World) triggeredHosts(r state.Reader, o *model.OrchestrationRow, all []trigger, actor model.JobActor) ([]*model.HostRow, error) {
+	own := slices.DeleteFunc(slices.Clone(all), func(t trigger) bool { return !o.TriggeredBy(t.key) })
+	if len(own) == 0 {
+		return nil, nil
+	}
+	hosts, err := w.HostsOf(r, o, actor)
+	return slices.DeleteFunc(hosts, func(h *model.HostRow) bool {
+		return !hasMachine(r, h.ID) || !slices.ContainsFunc(own, func(t trigger) bool { return t.reaches(h) })
+	}), err
+}
+
+// changedSettings returns the settings whose values a transaction changes, or that the action which it begins is to change.
+func changedSettings(tx *state.Tx, write *model.RolloutRow) (all []trigger) {
+	r := tx.Untracked()
+	if write != nil && write.Action != nil {
+		ids, err := state.DecodedContent[[]string](r, write.OrgID, write.Selected)
+		if _, older := state.Get[model.RolloutRow](tx.Before(), write.Key()); older || write.Action.Key == "" || err != nil {
+			return nil
+		}
+		selected := map[string]bool{}
+		for _, id := range *ids {
+			selected[id] = true
+		}
+		return []trigger{{write.Action.Key, func(h *model.HostRow) bool {
+			return selected[h.ID] && !(&target{tx: state.DryRun(tx.Before(), tx.Actor()), host: h, HostAction: *write.Action}).needsNothing()
+		}}}
+	}
+	for _, c := range state.Changed[model.SettingRow](tx) {
+		if c.Old == nil || c.New == nil || !bytes.Equal(c.Old.Value, c.New.Value) || c.Old.Link != c.New.Link || c.Old.Property != c.New.Property {
+			s := cmp.Or(c.New, c.Old)
+			all = append(all, trigger{s.Name, below(r, s.Owner)})
+		}
+	}
+	return all
+}
+
+// needsNothing reports whether the action set or unset would leave a host as it is.
+func (t *target) needsNothing() bool {
+	return t.Application != "" && !t.has(t.Application) || t.stillHas(&t.HostAction)
+}
+
+// below returns a function that reports whether the settings of an owner apply to a host.
+func below(r state.Reader, o model.Owner) func(*model.HostRow) bool {
+	return func(h *model.HostRow) bool {
+		switch o.Level {
+		case model.LevelOrganization, model.LevelEnvironment, model.LevelHost:
+			return o.ID == h.OrgID || o.ID == h.EnvID() || o.ID == h.ID
+		case model.LevelContext:
+			ctx, ok := state.Get[model.ContextRow](r, o.ID)
+			return ok && ctx.HostID == h.ID
+		case model.LevelHostgroup:
+			return slices.ContainsFunc(lookup.HostgroupsOf(r, h.ID), func(g *model.HostgroupRow) bool { return g.ID == o.ID })
+		case model.LevelRole:
+			return slices.Contains(lookup.Membership(r, h.ID).Roles, o.ID)
+		}
+		return false // those of platforms and distributions only concern new machines
+	}
+}

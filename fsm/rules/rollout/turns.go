@@ -1,0 +1,302 @@
+package rollout
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// selectedHost returns the row of the host at a position in the selection of an action.
+func selectedHost(ro *model.RolloutRow, h *model.HostRow, position int) *model.RolloutHostRow {
+	row := orchestrate.NewRolloutHost(ro, h)
+	if ro.Orchestration != nil {
+		row.Turn = &model.Turn{Position: position, Left: len(ro.Orchestration.Operations)}
+	}
+	return row
+}
+
+// inTurnOrder compares hosts by their position in an orchestration, or else by name.
+func inTurnOrder(a, b *model.RolloutHostRow) int {
+	if a.Turn != nil && b.Turn != nil {
+		return cmp.Compare(a.Turn.Position, b.Turn.Position)
+	}
+	return cmp.Compare(a.Name, b.Name)
+}
+
+// betweenOperations reports whether a host has its turn in an orchestration, and its next operation has not begun.
+func betweenOperations(row *model.RolloutHostRow) bool {
+	if row.Turn == nil || row.State != model.RolloutRunning || row.Turn.Left == 0 {
+		return false
+	}
+	return row.Turn.Last() == nil || row.Turn.Last().State != model.RolloutRunning
+}
+
+// nextOperation decides the next step of an orchestration. It returns false if the rules of other rollouts decide.
+func (w World) nextOperation(r state.Reader, s status) (step, bool) {
+	ro, due := *s.RolloutRow, s.where(betweenOperations)
+	switch {
+	case ro.Outcome != "":
+		return step{rollout: &ro, rows: due, each: cancelTurn}, len(due) > 0
+	case ro.Halt == model.RolloutPaused:
+		return step{}, false
+	case ro.Orchestration.Pipeline != "":
+		return step{}, true
+	case ro.Orchestration.After != "":
+		return afterTrigger(r, ro), true
+	}
+	due = slices.DeleteFunc(due, func(row *model.RolloutHostRow) bool { return operationWaits(r, &ro, row) != "" })
+	return step{rollout: &ro, rows: due, each: w.operate}, len(due) > 0
+}
+
+func cancelTurn(tx *state.Tx, _ *model.RolloutRow, row *model.RolloutHostRow) error {
+	done := len(row.Turn.Begun)
+	return agents.EndRolloutHost(tx, row, model.RolloutCancelled, fmt.Sprintf("it has done %d of %d operations", done, done+row.Turn.Left))
+}
+
+// afterTrigger lets a run begin once the write that has triggered it has reached its hosts.
+func afterTrigger(r state.Reader, ro model.RolloutRow) step {
+	run := *ro.Orchestration
+	id := run.After
+	ro.Orchestration, run.After = &run, ""
+	write, ok := state.Get[model.RolloutRow](r, model.RolloutKey(ro.OrgID, id))
+	if !ok {
+		return step{rollout: &ro}
+	}
+	switch now := load(r, write).state(); {
+	case now.Open():
+		return step{}
+	case now == model.RolloutReplaced:
+		run.After = write.ReplacedBy
+	case now == model.RolloutFailed:
+		ro.Halt, ro.Reason = model.RolloutStopped, "rollout "+id+" of the setting that triggers it has failed: repair that and resume this one, or cancel it"
+	case now != model.RolloutSucceeded:
+		ro.Halt, ro.Outcome = model.RolloutCancelled, model.RolloutCancelled
+	}
+	return step{rollout: &ro}
+}
+
+// runWaits returns why no host of an orchestration has begun yet, or "".
+func runWaits(ro *model.RolloutRow) string {
+	switch run := ro.Orchestration; {
+	case run == nil:
+	case run.Pipeline != "":
+		return "it waits for the earlier steps of its pipeline"
+	case run.After != "":
+		return "it waits for rollout " + run.After + " of the setting that triggers it"
+	}
+	return ""
+}
+
+// operationWaits returns why the next operation of a host cannot begin, or "". A change waits by itself.
+func operationWaits(r state.Reader, ro *model.RolloutRow, row *model.RolloutHostRow) string {
+	op := ro.Orchestration.Operations[len(row.Turn.Begun)]
+	if h, ok := state.Get[model.HostRow](r, cmp.Or(op.HostID, row.HostID)); ok && op.Executes() && h.Pause != nil {
+		return "the host of its next operation is paused until " + model.FormatTime(h.Pause.Until)
+	}
+	return ""
+}
+
+// beginTurn begins the operations of a host, or continues them at the one that has failed.
+func (w World) beginTurn(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
+	turn := row.Turn
+	if row.State == model.RolloutPending {
+		if _, err := enrolled(tx, ro.OrgID, row.HostID); err != nil {
+			return agents.EndRolloutHost(tx, row, model.RolloutSkipped, err.Error())
+		}
+		if moved(tx, row) {
+			return agents.EndRolloutHost(tx, row, model.RolloutCancelled, "it has moved to another environment since it was selected")
+		}
+		row.Started = tx.Now()
+	}
+	if last := turn.Last(); last != nil && last.State == model.RolloutFailed {
+		turn.Begun, turn.Left, row.Changes = turn.Begun[:len(turn.Begun)-1], turn.Left+1, nil
+	}
+	row.State, row.Wave, row.Reason, row.Ended, row.Check = model.RolloutRunning, ro.Wave, "", time.Time{}, ""
+	if broken := brokenService(tx, row); turn.Left == 0 && broken != "" {
+		return agents.EndRolloutHost(tx, row, model.RolloutFailed, broken)
+	}
+	// What is known to fail later fails now, before the host is out of service.
+	for i, op := range ro.Orchestration.Operations[len(turn.Begun):] {
+		if _, _, err := w.prepare(tx.Untracked(), ro, op, row.HostID); err != nil {
+			return agents.EndRolloutHost(tx, row, model.RolloutFailed, fmt.Sprintf("operation %d cannot run: %s", len(turn.Begun)+i+1, err))
+		}
+	}
+	return w.operate(tx, ro, row)
+}
+
+// operate begins the next operation that has something to do on a host, or ends its turn.
+func (w World) operate(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
+	for turn := row.Turn; turn.Left > 0; {
+		if operationWaits(tx, ro, row) != "" {
+			return state.Put(tx, row)
+		}
+		op := ro.Orchestration.Operations[len(turn.Begun)]
+		turn.Begun, turn.Left = append(turn.Begun, model.OperationResult{State: model.RolloutRunning, Started: tx.Now()}), turn.Left-1
+		a, err := w.carryOutOperation(tx, ro, op, row.HostID)
+		if err == nil && op.Executes() {
+			err = startOperation(tx, row, op, a)
+		}
+		switch last := turn.Last(); {
+		case isSkip(err):
+			last.State, last.Ended, last.Reason = model.RolloutSkipped, tx.Now(), err.Error()
+		case err != nil:
+			return agents.EndRolloutHost(tx, row, model.RolloutFailed, err.Error())
+		case op.Executes():
+			return state.Put(tx, row)
+		default:
+			for _, c := range orchestrate.OwnChanges(tx) {
+				last.Changes = append(last.Changes, c.OrderNum)
+			}
+			row.Changes = nil
+			return enlistCaused(tx, ro, row)
+		}
+	}
+	if !slices.ContainsFunc(row.Turn.Begun, func(op model.OperationResult) bool { return op.State != model.RolloutSkipped }) {
+		return agents.EndRolloutHost(tx, row, model.RolloutSkipped, row.Turn.Begun[0].Reason)
+	}
+	return agents.EndRolloutHost(tx, row, model.RolloutSucceeded, "")
+}
+
+// startOperation offers the command of the operation that a host has begun last to the agent that is to run it.
+func startOperation(tx *state.Tx, row *model.RolloutHostRow, op model.RunOperation, a model.HostAction) error {
+	if err := storeScript(tx, row.OrgID, &a); err != nil {
+		return err
+	}
+	if op.Action == model.OperationCheck {
+		a.Limit = cmp.Or(a.Limit, checkLimit.String())
+	}
+	e := commandExecution(&a)
+	e.Name, e.On = fmt.Sprint(op.Action, " ", len(row.Turn.Begun)), op.HostID
+	e.Payload = model.ToJSON(model.CommandPayload{Argv: a.Argv, As: a.As, Repeat: op.Action == model.OperationCheck})
+	return agents.StartExecution(tx, row, e)
+}
+
+// enrolled returns a host that has a machine with an agent. The error is a skip.
+func enrolled(r state.Reader, orgID, hostID string) (*model.HostRow, error) {
+	h, err := lookup.ByID[model.HostRow](r, orgID, hostID)
+	switch {
+	case err != nil:
+		return nil, skip("the host was deleted")
+	case orchestrate.IsAgentless(r, h):
+		return nil, skip(model.NoAgent)
+	case !hasMachine(r, hostID):
+		return nil, errNoMachine
+	}
+	return h, nil
+}
+
+// prepare returns the action of an operation in the turn of a host, and the host that does it. The error is never a skip.
+func (w World) prepare(r state.Reader, ro *model.RolloutRow, op model.RunOperation, hostID string) (a model.HostAction, on *model.HostRow, err error) {
+	h, err := enrolled(r, ro.OrgID, hostID)
+	if err != nil {
+		return a, nil, model.Errorf(model.Conflict, "%s", err.Error())
+	}
+	if on, err = enrolled(r, ro.OrgID, cmp.Or(op.HostID, hostID)); err != nil {
+		return a, nil, model.Errorf(model.Invalid, "host %s: %s", op.Host, err.Error())
+	}
+	author := ro.Orchestration.Author
+	switch {
+	case !w.may(r, author, h, model.RightOperate):
+		return a, nil, model.Errorf(model.Forbidden, "%s may no longer change the host", author.Name)
+	case op.Executes() && !w.mayExecute(r, author, on):
+		return a, nil, model.Errorf(model.Forbidden, "%s may no longer run commands on %s", author.Name, cmp.Or(op.Host, "the host"))
+	}
+	a = actionOfOperation(r, op.OperationRow)
+	if op.AppID != "" && a.Application == "" {
+		return a, nil, model.Errorf(model.Conflict, "its application was deleted")
+	}
+	a.Argv, err = interpolate(r, a.Argv, h)
+	return a, on, err
+}
+
+func (w World) may(r state.Reader, actor model.JobActor, h *model.HostRow, right model.Right) bool {
+	return w.May != nil && w.May(r, actor, h, right)
+}
+
+// interpolate puts the values of a host into arguments. Labels that rules derive from facts are not among them. Error: Invalid.
+func interpolate(r state.Reader, argv []string, h *model.HostRow) ([]string, error) {
+	return model.Interpolate(argv, func(name string) (string, bool) {
+		switch name {
+		case "name":
+			return h.Name, true
+		case "environment":
+			return environmentName(r, h.EnvID()), true
+		}
+		value, ok := h.Labels[strings.TrimPrefix(name, "labels.")]
+		return value, ok
+	})
+}
+
+// actionOfOperation returns the action that has the effect of an operation.
+func actionOfOperation(r state.Reader, op model.OperationRow) model.HostAction {
+	switch {
+	case op.Executes():
+		return model.HostAction{Action: ActionCommand, HostCommand: op.HostCommand}
+	case op.Action != "":
+		return model.HostAction{Action: op.Action, Security: op.Security, Reboot: op.Reboot, Restart: op.Restart, For: op.For}
+	case op.ServiceAction != nil:
+		verb := strings.ToLower(op.ServiceAction.Action)
+		return model.HostAction{Action: "service", Application: lookup.ApplicationName(r, op.AppID), Name: op.ServiceAction.Name, Verb: verb}
+	}
+	return model.HostAction{Action: "handler", Application: lookup.ApplicationName(r, op.AppID), Handler: *op.Handler}
+}
+
+// carryOutOperation is carryOut for an operation. It returns its action, whose command is still to be started.
+func (w World) carryOutOperation(tx *state.Tx, ro *model.RolloutRow, op model.RunOperation, hostID string) (model.HostAction, error) {
+	a, on, err := w.prepare(tx.Untracked(), ro, op, hostID)
+	if err != nil {
+		return a, err
+	}
+	if op.Executes() {
+		return a, (&target{tx: tx, host: on}).mayRunCommand()
+	}
+	one := *ro
+	one.Action, one.Orchestration = &a, nil
+	if _, err = w.carryOut(tx, &one, hostID); err == nil {
+		ro.Waves, ro.Environments, ro.Carries, ro.Author = one.Waves, one.Environments, one.Carries, one.Author
+	}
+	return a, err
+}
+
+// tryOperations carries all operations out on a host in a dry run, up to the first that fails.
+func (w World) tryOperations(tx *state.Tx, ro *model.RolloutRow, hostID string) (tried []model.OperationProgress, err error) {
+	if !tx.IsDryRun() {
+		return nil, errors.New("the operations of an orchestration cannot be carried out at once")
+	}
+	if _, err := enrolled(tx, ro.OrgID, hostID); err != nil {
+		return nil, err
+	}
+	var skipped []error
+	for i, op := range ro.Orchestration.Operations {
+		a, err := w.carryOutOperation(tx, ro, op, hostID)
+		doc := model.OperationProgress{Position: i, Title: op.Title, Progress: progress(model.RolloutPending, time.Time{}, time.Time{})}
+		switch {
+		case isSkip(err):
+			doc.Progress, skipped = progress(model.RolloutSkipped, time.Time{}, time.Time{}), append(skipped, err)
+			doc.Reason = err.Error()
+		case err != nil:
+			doc.Progress = progress(model.RolloutFailed, time.Time{}, time.Time{})
+			doc.Error = err.Error()
+			return append(tried, doc), model.Errorf(model.CodeOf(err), "operation %d: %s", i+1, err.Error())
+		case op.Executes():
+			if a.Script != "" {
+				a.Script = state.Digest([]byte(a.Script))
+			}
+			doc.Command = a.Line()
+		}
+		tried = append(tried, doc)
+	}
+	if len(skipped) == len(tried) {
+		return tried, skipped[0]
+	}
+	return tried, nil
+}
