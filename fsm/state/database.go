@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"sync"
 	"sync/atomic"
+	"weak"
 )
 
 var errClosed = fmt.Errorf("%w: the store is closed", ErrStorage)
@@ -150,7 +151,12 @@ func (d *database) view() *diskView {
 	d.views++
 	v := &diskView{d: d, snapshot: d.db.Snapshot(), number: d.views}
 	d.snapshots[v.number] = v.snapshot
-	runtime.AddCleanup(v, func(number uint64) { go d.release(number) }, v.number)
+	ref := weak.Make(d) // d may lead to v, through the function that stops the node
+	runtime.AddCleanup(v, func(number uint64) {
+		if d := ref.Value(); d != nil {
+			go d.release(number)
+		}
+	}, v.number)
 	return v
 }
 
