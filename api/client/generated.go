@@ -2615,36 +2615,36 @@ func (c *Client) ListOrchestrationContexts(ctx context.Context, org string, orch
 // GetOrchestrationContext returns how far a run of an orchestration is.
 //
 //	GET /organizations/{org}/orchestrations/{orch}/contexts/{ctx}
-func (c *Client) GetOrchestrationContext(ctx context.Context, org string, orch string, ctx string, opts ...Option) (model.OrchestrationContext, error) {
-	return result[model.OrchestrationContext](ctx, c.request("orchestrations.contexts.show", "", opts, org, orch, ctx))
+func (c *Client) GetOrchestrationContext(ctx context.Context, org string, orch string, id string, opts ...Option) (model.OrchestrationContext, error) {
+	return result[model.OrchestrationContext](ctx, c.request("orchestrations.contexts.show", "", opts, org, orch, id))
 }
 
 // PauseOrchestrationContext keeps a run of an orchestration from beginning further operations.
 //
 //	PUT /organizations/{org}/orchestrations/{orch}/contexts/{ctx}/_pause
-func (c *Client) PauseOrchestrationContext(ctx context.Context, org string, orch string, ctx string, opts ...Option) (model.OrchestrationContext, error) {
-	return result[model.OrchestrationContext](ctx, c.request("orchestrations.contexts.pause", "", opts, org, orch, ctx))
+func (c *Client) PauseOrchestrationContext(ctx context.Context, org string, orch string, id string, opts ...Option) (model.OrchestrationContext, error) {
+	return result[model.OrchestrationContext](ctx, c.request("orchestrations.contexts.pause", "", opts, org, orch, id))
 }
 
 // CancelOrchestrationContext ends a run of an orchestration after the operations that have begun.
 //
 //	PUT /organizations/{org}/orchestrations/{orch}/contexts/{ctx}/_cancel
-func (c *Client) CancelOrchestrationContext(ctx context.Context, org string, orch string, ctx string, opts ...Option) (model.OrchestrationContext, error) {
-	return result[model.OrchestrationContext](ctx, c.request("orchestrations.contexts.cancel", "", opts, org, orch, ctx))
+func (c *Client) CancelOrchestrationContext(ctx context.Context, org string, orch string, id string, opts ...Option) (model.OrchestrationContext, error) {
+	return result[model.OrchestrationContext](ctx, c.request("orchestrations.contexts.cancel", "", opts, org, orch, id))
 }
 
 // ResumeOrchestrationContext continues a run of an orchestration that is paused.
 //
 //	PUT /organizations/{org}/orchestrations/{orch}/contexts/{ctx}/_resume
-func (c *Client) ResumeOrchestrationContext(ctx context.Context, org string, orch string, ctx string, opts ...Option) (model.OrchestrationContext, error) {
-	return result[model.OrchestrationContext](ctx, c.request("orchestrations.contexts.resume", "", opts, org, orch, ctx))
+func (c *Client) ResumeOrchestrationContext(ctx context.Context, org string, orch string, id string, opts ...Option) (model.OrchestrationContext, error) {
+	return result[model.OrchestrationContext](ctx, c.request("orchestrations.contexts.resume", "", opts, org, orch, id))
 }
 
 // RestartOrchestrationContext continues a run of an orchestration at what has failed, or without it.
 //
 //	PUT /organizations/{org}/orchestrations/{orch}/contexts/{ctx}/_restart
-func (c *Client) RestartOrchestrationContext(ctx context.Context, org string, orch string, ctx string, body model.RestartRequest, opts ...Option) (model.OrchestrationContext, error) {
-	return result[model.OrchestrationContext](ctx, c.request("orchestrations.contexts.restart", "", opts, org, orch, ctx).json(body))
+func (c *Client) RestartOrchestrationContext(ctx context.Context, org string, orch string, id string, body model.RestartRequest, opts ...Option) (model.OrchestrationContext, error) {
+	return result[model.OrchestrationContext](ctx, c.request("orchestrations.contexts.restart", "", opts, org, orch, id).json(body))
 }
 
 // ListOrchestrationHandlers returns every handler that the caller may see.
@@ -2788,36 +2788,36 @@ func (c *Client) ListPipelineContexts(ctx context.Context, org string, pipe stri
 // GetPipelineContext returns how far a run of a pipeline is.
 //
 //	GET /organizations/{org}/pipelines/{pipe}/contexts/{ctx}
-func (c *Client) GetPipelineContext(ctx context.Context, org string, pipe string, ctx string, opts ...Option) (model.PipelineContext, error) {
-	return result[model.PipelineContext](ctx, c.request("pipelines.contexts.show", "", opts, org, pipe, ctx))
+func (c *Client) GetPipelineContext(ctx context.Context, org string, pipe string, id string, opts ...Option) (model.PipelineContext, error) {
+	return result[model.PipelineContext](ctx, c.request("pipelines.contexts.show", "", opts, org, pipe, id))
 }
 
 // PausePipelineContext keeps a run of a pipeline from beginning further operations.
 //
 //	PUT /organizations/{org}/pipelines/{pipe}/contexts/{ctx}/_pause
-func (c *Client) PausePipelineContext(ctx context.Context, org string, pipe string, ctx string, opts ...Option) (model.PipelineContext, error) {
-	return result[model.PipelineContext](ctx, c.request("pipelines.contexts.pause", "", opts, org, pipe, ctx))
+func (c *Client) PausePipelineContext(ctx context.Context, org string, pipe string, id string, opts ...Option) (model.PipelineContext, error) {
+	return result[model.PipelineContext](ctx, c.request("pipelines.contexts.pause", "", opts, org, pipe, id))
 }
 
 // CancelPipelineContext ends a run of a pipeline after the operations that have begun.
 //
 //	PUT /organizations/{org}/pipelines/{pipe}/contexts/{ctx}/_cancel
-func (c *Client) CancelPipelineContext(ctx context.Context, org string, pipe string, ctx string, opts ...Option) (model.PipelineContext, error) {
-	return result[model.PipelineContext](ctx, c.request("pipelines.contexts.cancel", "", opts, org, pipe, ctx))
+func (c *Client) CancelPipelineContext(ctx context.Context, org string, pipe string, id string, opts ...Option) (model.PipelineContext, error) {
+	return result[model.PipelineContext](ctx, c.request("pipelines.contexts.cancel", "", opts, org, pipe, id))
 }
 
 // ResumePipelineContext continues a run of a pipeline that is paused.
 //
 //	PUT /organizations/{org}/pipelines/{pipe}/contexts/{ctx}/_resume
-func (c *Client) ResumePipelineContext(ctx context.Context, org string, pipe string, ctx string, opts ...Option) (model.PipelineContext, error) {
-	return result[model.PipelineContext](ctx, c.request("pipelines.contexts.resume", "", opts, org, pipe, ctx))
+func (c *Client) ResumePipelineContext(ctx context.Context, org string, pipe string, id string, opts ...Option) (model.PipelineContext, error) {
+	return result[model.PipelineContext](ctx, c.request("pipelines.contexts.resume", "", opts, org, pipe, id))
 }
 
 // RestartPipelineContext continues a run of a pipeline at what has failed, or without it.
 //
 //	PUT /organizations/{org}/pipelines/{pipe}/contexts/{ctx}/_restart
-func (c *Client) RestartPipelineContext(ctx context.Context, org string, pipe string, ctx string, body model.RestartRequest, opts ...Option) (model.PipelineContext, error) {
-	return result[model.PipelineContext](ctx, c.request("pipelines.contexts.restart", "", opts, org, pipe, ctx).json(body))
+func (c *Client) RestartPipelineContext(ctx context.Context, org string, pipe string, id string, body model.RestartRequest, opts ...Option) (model.PipelineContext, error) {
+	return result[model.PipelineContext](ctx, c.request("pipelines.contexts.restart", "", opts, org, pipe, id).json(body))
 }
 
 // ListStages returns every stage that the caller may see.

@@ -74,7 +74,7 @@ func writeMethod(b *strings.Builder, r spec.Route) {
 	fmt.Fprintf(b, "//\n//\t%s %s\n", r.Method, r.OpenPath())
 	args, values := []string{"ctx context.Context"}, []string{fmt.Sprintf("%q, %q, opts", r.Name, r.Level)}
 	for _, p := range slices.Concat(r.PathParams(), r.Query) {
-		name := strings.NewReplacer("type", "collection", "chan", "channel").Replace(p.Name)
+		name := strings.NewReplacer("type", "collection", "chan", "channel", "ctx", "id").Replace(p.Name)
 		if p.Required {
 			args, values = append(args, name+" "+p.Type.String()), append(values, name)
 			continue
