@@ -126,14 +126,14 @@ func (c *Checkpoint) write(out *recordWriter, files []checkpointFile, writes uin
 	}
 	out.record(tagBuffer, binary.AppendUvarint(binary.AppendVarint(nil, p.buffered), writes))
 	for _, table := range p.layout.tables() {
-		for e := range entries(p.members, prefixSpan([]byte(table+sep))) {
+		for e := range entries(p.members, []byte(table+sep)) {
 			if e.value == "" {
 				out.record(tagLeftRange, e.key)
 			}
 		}
 	}
 	return c.sn.writeRest(out, func(row func(*record) error) error {
-		for e := range entries(p.rows, span{}) {
+		for e := range entries(p.rows, nil) {
 			if e.value == nil {
 				out.record(tagDeletedRow, e.key)
 			} else if err := row(e.value); err != nil {
@@ -283,8 +283,8 @@ func (x *exporter) open(files []checkpointFile) error {
 	if err != nil {
 		return err
 	}
-	x.disk = newCursor(v, diskRow, span{}, decodeDiskRow)
-	_, err = newCursor(v, diskMember, span{}, func(_, _ []byte) (string, error) { return "", nil }).merge(entry[string]{}, func(string) bool { return true })
+	x.disk = newCursor(v, diskRow, nil, decodeDiskRow)
+	_, err = newCursor(v, diskMember, nil, func(_, _ []byte) (string, error) { return "", nil }).merge(entry[string]{}, func(string) bool { return true })
 	return err
 }
 

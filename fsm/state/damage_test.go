@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -144,23 +145,32 @@ func TestDamagedRowStopsNodeAndIsNeverAbsent(t *testing.T) {
 
 // Raft deletes its log after a checkpoint, so one that lacks rows must not succeed.
 func TestCheckpointOfDamagedDirectoryStopsNode(t *testing.T) {
-	for name, damage := range map[string]func(t *testing.T, dir string){
-		"the last write is missing in the manifest": func(t *testing.T, dir string) {
+	for name, damage := range map[string]func(t *testing.T, db *statetest.DB, dir string){
+		"the manifest lacks its last record": func(t *testing.T, db *statetest.DB, dir string) {
+			path := slices.Max(glob(t, dir, "*", "MANIFEST-*"))
+			before, err := os.Stat(path)
+			must(t, err)
+			db.Store().FlushForTest()
+			must(t, os.Truncate(path, before.Size()))
+		},
+		"the manifest is cut": func(t *testing.T, _ *statetest.DB, dir string) {
 			for _, path := range glob(t, dir, "*", "MANIFEST-*") {
 				overwrite(t, path, func(b []byte) []byte { return b[:len(b)-1] })
 			}
 		},
-		"the manifest is empty": func(t *testing.T, dir string) {
+		"the manifest is empty": func(t *testing.T, _ *statetest.DB, dir string) {
 			for _, path := range glob(t, dir, "*", "MANIFEST-*") {
 				must(t, os.Truncate(path, 0))
 			}
 		},
-		"a file is missing": func(t *testing.T, dir string) { must(t, os.Remove(glob(t, dir, "*", "*.sst")[0])) },
-		"a file is cut":     func(t *testing.T, dir string) { must(t, os.Truncate(glob(t, dir, "*", "*.sst")[1], 100)) },
+		"a file is missing": func(t *testing.T, _ *statetest.DB, dir string) { must(t, os.Remove(glob(t, dir, "*", "*.sst")[0])) },
+		"a file is cut": func(t *testing.T, _ *statetest.DB, dir string) {
+			must(t, os.Truncate(glob(t, dir, "*", "*.sst")[1], 100))
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			db, o, fatal := flushedTwice(t)
-			damage(t, o.Dir)
+			damage(t, db, o.Dir)
 			dir := filepath.Join(t.TempDir(), "checkpoint")
 			if err := db.Store().Checkpoint().Save(dir); err == nil {
 				t.Fatal("it was saved")

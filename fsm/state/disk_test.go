@@ -10,7 +10,6 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -133,8 +132,7 @@ func randomJobs(r *rand.Rand) func(tx *state.Tx) error {
 }
 
 // readAll returns what a view shows of all that randomJobs writes.
-func readAll(t testing.TB, v *state.View, from string) string {
-	t.Helper()
+func readAll(v *state.View) string {
 	var b strings.Builder
 	for _, rng := range jobRanges() {
 		keys := state.Keys[job](v, rng)
@@ -144,12 +142,6 @@ func readAll(t testing.TB, v *state.View, from string) string {
 		}
 		first, _ := state.Find[job](v, rng)
 		fmt.Fprintln(&b, keys, first, state.Exceeds[job](v, rng, 33))
-		i, _ := slices.BinarySearch(keys, from)
-		back := state.WalkForTest(v, "jobs", rng, from, true)
-		slices.Reverse(back)
-		if on := state.WalkForTest(v, "jobs", rng, from, false); !slices.Equal(on, keys[i:]) || !slices.Equal(back, keys[:i]) {
-			t.Errorf("the range %s has %v, but %v before %s and %v from it", rng, keys, back, from, on)
-		}
 	}
 	for n := range 60 {
 		id := fmt.Sprint(n)
@@ -192,9 +184,9 @@ func (w *twins) propose(c *state.Commit) state.Outcome {
 
 // compare compares the stores now, and their present views again later.
 func (w *twins) compare() {
-	memory, onDisk, from := w.memory.Store().View(), w.disk.View(), fmt.Sprint(w.r.IntN(60))
+	memory, onDisk := w.memory.Store().View(), w.disk.View()
 	same := func() {
-		if want, got := readAll(w.t, memory, from), readAll(w.t, onDisk, from); got != want {
+		if want, got := readAll(memory), readAll(onDisk); got != want {
 			w.t.Fatalf("at index %d the store on disk has\n%s\nand that in memory\n%s", memory.Index(), got, want)
 		}
 	}

@@ -79,25 +79,6 @@ type entry[T comparable] struct {
 	value T
 }
 
-// span selects the keys of a tree from lower to before upper.
-type span struct {
-	lower, upper []byte
-	back         bool // in descending order
-}
-
-// prefixSpan selects the keys that begin with a prefix.
-func prefixSpan(prefix []byte) span {
-	upper := bytes.Clone(prefix)
-	for len(upper) > 0 && upper[len(upper)-1] == math.MaxUint8 {
-		upper = upper[:len(upper)-1]
-	}
-	if len(upper) == 0 {
-		return span{lower: prefix}
-	}
-	upper[len(upper)-1]++
-	return span{lower: prefix, upper: upper}
-}
-
 // Limits of a page of a cursor. The first is small, as many readers want only a few keys.
 const (
 	firstPage = 32
@@ -105,34 +86,36 @@ const (
 	pageBytes = 1 << 20
 )
 
-// cursor reads a span from disk in pages, so that a slow reader holds neither locks nor files.
+// cursor reads keys from disk in pages, so that a slow reader holds neither locks nor files.
 type cursor[T comparable] struct {
-	view   *diskView // nil at the end
-	span   span      // what has not been read, as keys on disk
-	decode func(key, value []byte) (T, error)
-	page   []entry[T]
-	size   int // of the next page
+	view         *diskView // nil at the end
+	lower, upper []byte    // the keys on disk that have not been read
+	decode       func(key, value []byte) (T, error)
+	page         []entry[T]
+	size         int // of the next page
 }
 
-func newCursor[T comparable](v *diskView, kind byte, s span, decode func(key, value []byte) (T, error)) *cursor[T] {
-	c := &cursor[T]{view: v, decode: decode, size: firstPage}
-	c.span = span{lower: append([]byte{kind}, s.lower...), upper: append([]byte{kind}, s.upper...), back: s.back}
-	if s.upper == nil {
-		c.span.upper[0]++
+// newCursor returns a cursor for the keys of a tree that begin with prefix. v may be nil.
+func newCursor[T comparable](v *diskView, kind byte, prefix []byte, decode func(key, value []byte) (T, error)) *cursor[T] {
+	lower := append([]byte{kind}, prefix...)
+	upper := bytes.Clone(lower)
+	for upper[len(upper)-1] == math.MaxUint8 {
+		upper = upper[:len(upper)-1]
 	}
-	return c
+	upper[len(upper)-1]++
+	return &cursor[T]{view: v, lower: lower, upper: upper, decode: decode, size: firstPage}
 }
 
 // fill reads the next page if the current one is empty.
 func (c *cursor[T]) fill() error {
 	v := c.view
-	if len(c.page) > 0 || v == nil || bytes.Compare(c.span.lower, c.span.upper) >= 0 {
+	if len(c.page) > 0 || v == nil {
 		return nil
 	}
 	var last []byte
 	size, more := 0, false
 	err := v.read(func() (err error) {
-		failed := v.snapshot.Scan(c.span.lower, c.span.upper, c.span.back, func(key, value []byte) bool {
+		failed := v.snapshot.Scan(c.lower, c.upper, func(key, value []byte) bool {
 			last = bytes.Clone(key)
 			e := entry[T]{key: last[1:]}
 			e.value, err = c.decode(e.key, value)
@@ -150,10 +133,8 @@ func (c *cursor[T]) fill() error {
 		c.page = nil
 	case !more:
 		c.view = nil
-	case c.span.back:
-		c.span.upper = last
 	default:
-		c.span.lower = slices.Concat(last, []byte{0})
+		c.lower = slices.Concat(last, []byte{0})
 	}
 	return err
 }
@@ -170,9 +151,7 @@ func (c *cursor[T]) merge(e entry[T], f func(T) bool) (bool, error) {
 		}
 		next, order := c.page[0], -1
 		if e.key != nil {
-			if order = bytes.Compare(next.key, e.key); c.span.back {
-				order = -order
-			}
+			order = bytes.Compare(next.key, e.key)
 		}
 		if order > 0 {
 			break

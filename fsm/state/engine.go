@@ -45,7 +45,7 @@ type Database interface {
 type DatabaseSnapshot interface {
 	// Get calls f with the value of a key, if the key exists.
 	Get(key []byte, f func(value []byte)) error
-	// Scan calls f with the entries from lower to before upper, descending if back is true, until f returns false.
-	Scan(lower, upper []byte, back bool, f func(key, value []byte) bool) error
+	// Scan calls f with the entries from lower to before upper, until f returns false.
+	Scan(lower, upper []byte, f func(key, value []byte) bool) error
 	Close() error
 }

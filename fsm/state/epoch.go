@@ -115,7 +115,7 @@ func (t trees) replaceClusterRows(pub *published, o EpochOptions) error {
 // memoryTables yields the rows of the tables that are not on disk.
 func (p *published) memoryTables() iter.Seq[*record] {
 	return func(yield func(*record) bool) {
-		for e := range entries(p.rows, span{}) {
+		for e := range entries(p.rows, nil) {
 			if e.value != nil && !p.layout.hasTable(e.value.table) && !yield(e.value) {
 				return
 			}

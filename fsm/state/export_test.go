@@ -1,7 +1,5 @@
 package state
 
-import "slices"
-
 // PutRawForTest puts a row as it is stored.
 func PutRawForTest(tx *Tx, r RawRow) error {
 	return tx.put(&record{table: r.Table, key: r.Key, ranges: r.Ranges, value: r.Value}, "", "", nil)
@@ -23,7 +21,5 @@ func (s *Store) FlushForTest() {
 // WaitForFlushForTest waits until no flush runs.
 func (s *Store) WaitForFlushForTest() { s.waitForFlush() }
 
-// WalkForTest returns the keys of a range from a key on, or back from it.
-func WalkForTest(v *View, table, rng, from string, back bool) []string {
-	return slices.Collect(v.pub.walk(table, rng, from, back))
-}
+// Buffered returns the approximate memory of the rows that wait to be written to disk, in bytes.
+func (s *Store) Buffered() int64 { return s.pub.Load().buffered }

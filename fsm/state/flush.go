@@ -31,9 +31,6 @@ type flusher struct {
 	holds   atomic.Int64 // checkpoints that have not linked their files yet
 }
 
-// Buffered returns the approximate memory of the rows that wait to be written to disk, in bytes.
-func (s *Store) Buffered() int64 { return s.pub.Load().buffered }
-
 // DiskBytes returns the size of the files with the rows on disk.
 func (s *Store) DiskBytes() (n int64) {
 	if v := s.pub.Load().disk; v != nil {
@@ -137,7 +134,7 @@ type writes struct {
 func (p *published) writeBuffer() *writes {
 	w := &writes{}
 	for _, table := range p.layout.tables() {
-		all := prefixSpan([]byte(table + sep))
+		all := []byte(table + sep)
 		for e := range entries(p.members, all) {
 			if e.value != "" {
 				if rec, _ := p.rows.Get(treeKey(nil, table, e.value)); rec != nil && !p.layout.hasRow(rec) {

@@ -1,7 +1,6 @@
 package state
 
 import (
-	"bytes"
 	"cmp"
 	"fmt"
 	"iter"
@@ -74,34 +73,18 @@ func (p *published) keys(table, rng string, max int) []string {
 
 // mergedKeys is keys for a range that may have tombstones and members on disk.
 func (p *published) mergedKeys(table, rng string, max int) (out []string) {
-	for key := range p.walk(table, rng, "", false) {
-		if len(out) >= max {
-			break
+	prefix := treeKey(nil, table, rng, "")
+	disk := newCursor(p.disk, diskMember, prefix, func(key, _ []byte) (string, error) { return string(key[len(prefix):]), nil })
+	err := merged(entries(p.members, prefix), disk, func(key string) bool {
+		if len(out) < max {
+			out = append(out, key)
 		}
-		out = append(out, key)
+		return len(out) < max
+	})
+	if err != nil {
+		panic(corrupt{fmt.Errorf("range %s %q: %w", table, rng, err)})
 	}
 	return out
-}
-
-// walk yields the keys of the rows in a range, ascending from the first that is not before from. If back is true, it
-// yields those before from, descending; an empty from is then the end of the range.
-func (p *published) walk(table, rng, from string, back bool) iter.Seq[string] {
-	return func(yield func(string) bool) {
-		prefix := treeKey(nil, table, rng, "")
-		s, disk := prefixSpan(prefix), p.disk
-		if s.back = back; !back {
-			s.lower = treeKey(nil, table, rng, from)
-		} else if from != "" {
-			s.upper = treeKey(nil, table, rng, from)
-		}
-		if !p.layout.hasRange(table, rng) {
-			disk = nil
-		}
-		c := newCursor(disk, diskMember, s, func(key, _ []byte) (string, error) { return string(key[len(prefix):]), nil })
-		if err := merged(entries(p.members, s), c, yield); err != nil {
-			panic(corrupt{fmt.Errorf("range %s %q: %w", table, rng, err)})
-		}
-	}
 }
 
 // list returns the rows in a range, sorted by key.
@@ -117,36 +100,24 @@ func (p *published) list(table, rng string) []*record {
 // each calls f with every row whose key in the tree begins with prefix, sorted by table and key, until f or the disk
 // returns an error.
 func (p *published) each(prefix string, f func(*record) error) (err error) {
-	s, disk := prefixSpan([]byte(prefix)), p.disk
+	disk := p.disk
 	if table, _, one := strings.Cut(prefix, sep); one && !p.layout.hasTable(table) {
 		disk = nil
 	}
-	failed := merged(entries(p.rows, s), newCursor(disk, diskRow, s, decodeDiskRow), func(rec *record) bool {
+	failed := merged(entries(p.rows, []byte(prefix)), newCursor(disk, diskRow, []byte(prefix), decodeDiskRow), func(rec *record) bool {
 		err = f(rec)
 		return err == nil
 	})
 	return cmp.Or(failed, err)
 }
 
-// entries yields the entries of a tree in a span, including tombstones.
-func entries[T comparable](tree *iradix.Tree[T], s span) iter.Seq[entry[T]] {
+// entries yields the entries of a tree whose keys begin with prefix, including tombstones.
+func entries[T comparable](tree *iradix.Tree[T], prefix []byte) iter.Seq[entry[T]] {
 	return func(yield func(entry[T]) bool) {
-		var next func() ([]byte, T, bool)
-		if s.back {
-			it := tree.Root().ReverseIterator()
-			it.SeekReverseLowerBound(s.upper)
-			next = it.Previous
-		} else {
-			it := tree.Root().Iterator()
-			if next = it.Next; len(s.lower) > 0 {
-				it.SeekLowerBound(s.lower)
-			}
-		}
-		for key, value, ok := next(); ok; key, value, ok = next() {
-			if s.back && bytes.Equal(key, s.upper) {
-				continue
-			}
-			if bytes.Compare(key, s.lower) < 0 || s.upper != nil && bytes.Compare(key, s.upper) >= 0 || !yield(entry[T]{key, value}) {
+		it := tree.Root().Iterator()
+		it.SeekPrefix(prefix)
+		for key, value, ok := it.Next(); ok; key, value, ok = it.Next() {
+			if !yield(entry[T]{key, value}) {
 				return
 			}
 		}

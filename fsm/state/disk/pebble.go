@@ -211,16 +211,12 @@ func (s snapshot) Get(key []byte, f func(value []byte)) error {
 	return closer.Close()
 }
 
-func (s snapshot) Scan(lower, upper []byte, back bool, f func(key, value []byte) bool) error {
+func (s snapshot) Scan(lower, upper []byte, f func(key, value []byte) bool) error {
 	it, err := s.NewIter(&pebble.IterOptions{LowerBound: lower, UpperBound: upper})
 	if err != nil {
 		return err
 	}
-	first, next := it.First, it.Next
-	if back {
-		first, next = it.Last, it.Prev
-	}
-	for ok := first(); ok; ok = next() {
+	for ok := it.First(); ok; ok = it.Next() {
 		value, err := it.ValueAndErr()
 		if err != nil {
 			return errors.Join(err, it.Close())
