@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -155,7 +156,7 @@ func (c *call) answer() (reply, error) {
 		return reply{}, model.Errorf(model.Forbidden, "requests from pages of other sites are refused")
 	}
 	dry, err := c.wantsDryRun()
-	if err != nil {
+	if err = cmp.Or(err, c.validatePlanParameter()); err != nil {
 		return reply{}, err
 	}
 	var view *state.View

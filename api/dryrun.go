@@ -65,16 +65,12 @@ func (c *call) dryRun() (reply, error) {
 		}
 	}
 	defer c.endComputation()
-	tx := state.DryRun(view, c.caller.name)
 	var plan model.Plan
 	var at scope
-	err = tx.Try(func(tx *state.Tx) error {
-		state.Admit(tx, c.party())
-		var err error
-		if at, _, err = c.checkedWrite(tx, c.endpoint.write); err != nil {
-			return err
-		}
-		if err := tx.CheckSize(); err != nil && c.endpoint.markDeleted == nil && c.selection.Selected == nil {
+	err = c.tryWrite(view, func(tx *state.Tx, where scope) error {
+		at = where
+		id, err := c.planID(tx, at)
+		if err != nil {
 			return err
 		}
 		may := func(*model.HostRow) bool { return false }
@@ -82,13 +78,9 @@ func (c *call) dryRun() (reply, error) {
 			may = at.mayRead
 		}
 		plan, err = orchestrate.DryRun(c.req.Context(), tx, may, c.sees(tx, at))
+		plan.ID = id
 		return err
 	})
-	if c.mayDefer(err) {
-		c.deferChanges = true
-		c.endComputation()
-		return c.dryRun()
-	}
 	if err != nil {
 		return reply{}, err
 	}
@@ -102,4 +94,24 @@ func (c *call) dryRun() (reply, error) {
 	}
 	c.setStateHeaders(view.Epoch(), view.Index())
 	return encode(http.StatusOK, plan)
+}
+
+// tryWrite does the write in a transaction that is never committed, and calls then with it.
+func (c *call) tryWrite(view *state.View, then func(tx *state.Tx, at scope) error) error {
+	err := state.DryRun(view, c.caller.name).Try(func(tx *state.Tx) error {
+		state.Admit(tx, c.party())
+		at, _, err := c.checkedWrite(tx, c.endpoint.write)
+		if err != nil {
+			return err
+		}
+		if err := tx.CheckSize(); err != nil && c.endpoint.markDeleted == nil && c.selection.Selected == nil {
+			return err
+		}
+		return then(tx, at)
+	})
+	if c.mayDefer(err) {
+		c.deferChanges = true
+		return c.tryWrite(view, then)
+	}
+	return err
 }

@@ -52,10 +52,9 @@ var tried = map[string]string{
 // described is the default body, a patch of any object.
 const described = `{"description": "tried"}`
 
-// The dry run of every write answers a plan, and changes neither the index nor any row.
-func TestDryRunOfEveryWriteChangesNothing(t *testing.T) {
-	t.Parallel()
-	s := newDiscoverySite(t, "found")
+// siteForEveryWrite returns the routes that write, and a site with the objects that they name.
+func siteForEveryWrite(t *testing.T) (s *site, routes []spec.Route) {
+	s = newDiscoverySite(t, "found")
 	s.seedTypes()
 	s.play([]exchange{
 		{"POST", web1 + "/applications/", `{"application": "web"}`, 201, ""},
@@ -73,17 +72,26 @@ func TestDryRunOfEveryWriteChangesNothing(t *testing.T) {
 	s.answer(s.startRun("web1"), "web1", "ps", "[]")
 	seeded["run"] = s.startRun("web1")
 	rollouts := s.seedRollouts()
-	before, rows := s.db.Local().Index(), s.allRows()
-	count, plans := 0, 0
 	for _, r := range spec.Routes() {
 		if !r.Built() || r.Name == "host.preview" || r.Name == "organizations.export" || r.Method == spec.GET && !strings.Contains(r.Name, ".link.") && r.Name != "links.show" {
 			continue
 		}
-		count++
 		for param, name := range seeded {
 			r.Pattern = strings.Replace(r.Pattern, "{"+param+"}", name, 1)
 		}
 		r.Pattern = strings.Replace(r.Pattern, "{plan}", rollouts[r.Name], 1)
+		routes = append(routes, r)
+	}
+	return s, routes
+}
+
+// The dry run of every write answers a plan, and changes neither the index nor any row.
+func TestDryRunOfEveryWriteChangesNothing(t *testing.T) {
+	t.Parallel()
+	s, routes := siteForEveryWrite(t)
+	before, rows := s.db.Local().Index(), s.allRows()
+	count, plans := len(routes), 0
+	for _, r := range routes {
 		a := s.try(r)
 		var plan model.Plan
 		err := json.Unmarshal([]byte(a.body), &plan)
@@ -129,6 +137,12 @@ func (s *site) seedRollouts() map[string]string {
 // try sends the dry run of a write.
 func (s *site) try(r spec.Route) answer {
 	s.t.Helper()
+	return s.tryWith(r, "dry_run=true")
+}
+
+// tryWith sends a write with a query.
+func (s *site) tryWith(r spec.Route, query string) answer {
+	s.t.Helper()
 	pattern := r.Pattern
 	switch r.Level {
 	case "platform":
@@ -142,7 +156,7 @@ func (s *site) try(r spec.Route) answer {
 	if strings.HasPrefix(pattern, "/quotas/") || strings.HasPrefix(pattern, "/suspensions/") {
 		pattern = strings.Replace(pattern, "{name}", "acme", 1)
 	}
-	path := strings.Replace(inTable.Replace(pattern), "{org}", "acme", 1) + "?dry_run=true&name=other"
+	path := strings.Replace(inTable.Replace(pattern), "{org}", "acme", 1) + "?name=other&" + query
 	body, ok := tried[r.Name+" "+r.Level]
 	if !ok {
 		body, ok = tried[r.Name]

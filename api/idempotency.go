@@ -5,7 +5,6 @@ import (
 	"crypto/aes"
 	"crypto/cipher"
 	"crypto/hkdf"
-	"crypto/hmac"
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
@@ -67,11 +66,7 @@ func (c *call) idempotencyKey() (*idempotencyKey, error) {
 
 // digest returns a keyed digest of strings.
 func (k *idempotencyKey) digest(texts ...string) string {
-	mac := hmac.New(sha256.New, k.secret[32:])
-	for _, s := range texts {
-		fmt.Fprintf(mac, "%d:%s", len(s), s)
-	}
-	return hex.EncodeToString(mac.Sum(nil))
+	return hex.EncodeToString(keyedHash(k.secret[32:], texts...))
 }
 
 // setRequest computes the digest of the request: method, path, query and body. Of an upload only the content counts, since the form around

@@ -92,7 +92,10 @@ func controlOrchestration(c *call, tx *state.Tx, at scope, verb string) (any, er
 	if c.rollout, err = rollout.ControlRun(tx, ro, verb); err != nil {
 		return nil, err
 	}
-	return c.rollouts(tx.Untracked(), at).Context(c.rollout), nil
+	if tx.IsDryRun() && ro.Plan != "" && ro.Halt != "" && c.rollout.Halt == "" { // its id accepts what the remaining hosts would get
+		c.selection, err = c.world().PreviewRest(tx, *ro, at.mayRead)
+	}
+	return c.rollouts(tx.Untracked(), at).Context(c.rollout), err
 }
 
 // selectFor returns rollout.World.Select.

@@ -205,10 +205,15 @@ func (c *call) controlRollout(tx *state.Tx, at scope, verb string) (any, error) 
 	if err != nil {
 		return nil, err
 	}
-	if tx.IsDryRun() {
+	switch bound := verb == rollout.VerbResume && ro.Plan != ""; {
+	case bound && tx.IsDryRun():
+		c.selection, err = c.world().PreviewRest(tx, *ro, at.mayRead)
+	case tx.IsDryRun():
 		c.selection = c.rollouts(tx.Before(), at).Preview(ro, verb, hostID)
+	case bound && !c.query.Has(spec.ParamPlan):
+		err = c.world().CheckPlan(c.req.Context(), tx.Before(), ro)
 	}
-	return c.rollouts(tx.Untracked(), at).Describe(c.rollout), nil
+	return c.rollouts(tx.Untracked(), at).Describe(c.rollout), err
 }
 
 func revertRollout(c *call, tx *state.Tx, at scope) (any, error) {

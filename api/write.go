@@ -115,8 +115,15 @@ func (c *call) writeOnce(tx *state.Tx, key *idempotencyKey, mark bool) (reply, e
 	if response, done, err := c.replay(tx, key); done || err != nil {
 		return response, err
 	}
+	planned, err := c.checkPlan(tx)
+	if err != nil {
+		return reply{}, err
+	}
 	c.showsSecret = false
 	at, value, err := c.checkedWrite(tx, func(c *call, tx *state.Tx, at scope) (any, error) { return c.writeOrMark(tx, at, mark) })
+	if err == nil {
+		err = c.bindRollout(tx, planned)
+	}
 	if err != nil {
 		return reply{}, err
 	}

@@ -23,6 +23,7 @@ import (
 	"net/url"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/muster-hq/muster/api/spec"
@@ -45,6 +46,9 @@ type Config struct {
 	RetryFor time.Duration
 	// DryRun makes all writes dry runs. They return a *PlanError with the plan.
 	DryRun bool
+	// Plan is the id of a dry run's plan. Each write that would do something else fails with model.Conflict. To bind one write of
+	// many, use WithPlan.
+	Plan string
 	// Waves has the parameters batch, max_failures, canary, check and soak for all writes.
 	Waves url.Values
 	// Warn gets the warnings of a write. It may be nil, and may be called concurrently.
@@ -57,6 +61,8 @@ type Client struct {
 	cfg     Config
 	base    string
 	rollout *Rollout // nil unless the client was returned by TrackRollout
+
+	planUsed *atomic.Bool // a write with Config.Plan has succeeded
 }
 
 type routeKey struct{ name, level string }
@@ -79,7 +85,7 @@ func New(cfg Config) (*Client, error) {
 			CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 		}
 	}
-	return &Client{cfg: cfg, base: strings.TrimRight(cfg.URL, "/")}, nil
+	return &Client{cfg: cfg, base: strings.TrimRight(cfg.URL, "/"), planUsed: new(atomic.Bool)}, nil
 }
 
 var routes = sync.OnceValue(func() map[routeKey]spec.Route {
@@ -121,10 +127,10 @@ func (c *Client) Trying() *Client {
 	return &out
 }
 
-// Direct returns a client like c whose writes are no dry runs, have no waves, and are not tracked.
+// Direct returns a client like c whose writes are no dry runs, have no plan and no waves, and are not tracked.
 func (c *Client) Direct() *Client {
 	out := *c
-	out.cfg.DryRun, out.cfg.Waves, out.rollout = false, nil, nil
+	out.cfg.DryRun, out.cfg.Plan, out.cfg.Waves, out.rollout = false, "", nil, nil
 	return &out
 }
 
@@ -252,6 +258,11 @@ func (c *Client) target(op Op) (spec.Route, string, error) {
 	} else if id := op.Params[pinnedHost]; id != "" {
 		query.Set(pinnedHost, id)
 	}
+	if c.sendsPlan(route) && route.NoTransaction {
+		return route, "", model.Errorf(model.Invalid, "%s is no transaction, so no plan can bind it: leave the plan out; nothing was done", op.Name)
+	} else if c.sendsPlan(route) {
+		query.Set(spec.ParamPlan, c.cfg.Plan)
+	}
 	maps.Copy(query, op.Query)
 	if c.cfg.DryRun {
 		query.Set("dry_run", "true")
@@ -274,6 +285,9 @@ func (c *Client) send(ctx context.Context, op Op, body []byte, contentType strin
 		a, err = once("")
 	} else {
 		a, err = c.retry(ctx, once)
+	}
+	if err == nil && c.sendsPlan(route) {
+		c.planUsed.Store(true)
 	}
 	if err == nil {
 		c.rollout.note(op.Params["org"], a.header.Get(spec.HeaderRollout), a.header.Get(spec.HeaderBatch) != "")

@@ -4853,6 +4853,9 @@ func WithParts(value bool) Option { return withQuery("parts", value) }
 // WithPath sets the query parameter path.
 func WithPath(value string) Option { return withQuery("path", value) }
 
+// WithPlan sets the query parameter plan.
+func WithPlan(value string) Option { return withQuery("plan", value) }
+
 // WithPopulate sets the query parameter populate.
 func WithPopulate(value bool) Option { return withQuery("populate", value) }
 

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 
+	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -17,6 +18,14 @@ type PlanError struct {
 func (e *PlanError) Error() string {
 	return fmt.Sprintf("nothing was done: it was only tried; %d hosts would get changes", e.Plan.Count)
 }
+
+// sendsPlan reports whether the requests for a route have Config.Plan.
+func (c *Client) sendsPlan(route spec.Route) bool {
+	return c.cfg.Plan != "" && (route.Method != spec.GET || route.Writes)
+}
+
+// UsedPlan reports whether a write with Config.Plan has succeeded.
+func (c *Client) UsedPlan() bool { return c.planUsed.Load() }
 
 // planError returns the *PlanError for a response with a plan. It returns nil for other responses, since requests that change
 // nothing have no plan.

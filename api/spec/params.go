@@ -9,6 +9,9 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
+// ParamPlan is the query parameter that binds a write to the plan of its dry run.
+const ParamPlan = "plan"
+
 // Param is a parameter of a path or a query.
 type Param struct {
 	Name     string
@@ -73,6 +76,9 @@ func (r Route) Params() []Param {
 	}
 	if r.Method != GET || r.Writes {
 		common = append(common, param[bool]("dry_run", "Change nothing. The response then has status 200 and the schema Plan, in place of the usual one."))
+	}
+	if (r.Method != GET || r.Writes) && !r.NoTransaction {
+		common = append(common, param[string](ParamPlan, "ID of the plan that a dry run of this request has returned. If the write would now do something else, the status is 409."))
 	}
 	return slices.Concat(r.Query, slices.DeleteFunc(common, func(p Param) bool { return r.HasQuery(p.Name) }))
 }

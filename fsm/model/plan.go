@@ -3,6 +3,8 @@ package model
 // Plan is the response to a dry run: what the write would do.
 type Plan struct {
 	DryRun bool `json:"dryRun"` // always true
+	// ID binds the write to this plan, as its parameter plan. It is missing if the request was not tried, or if rendering all hosts took too long.
+	ID string `json:"id,omitempty"`
 	// Untried says why the request cannot be run dry, "" if it was.
 	Untried string `json:"untried,omitempty"`
 	// Objects counts the writes by kind, such as "setting.updated".

@@ -22,7 +22,7 @@ const (
 
 	// Only of rollouts.
 	RolloutPaused   RolloutState = "paused"
-	RolloutStopped  RolloutState = "stopped" // by its canary or its limit of failures
+	RolloutStopped  RolloutState = "stopped" // by its canary, its limit of failures, or a difference from its plan
 	RolloutReverted RolloutState = "reverted"
 	RolloutReplaced RolloutState = "replaced" // a later edit took over its remaining hosts
 )
@@ -58,6 +58,7 @@ type RolloutRow struct {
 	Selected string      `json:"selected,omitempty"` // digest of the JSON list of host ids
 	Unlisted int         `json:"unlisted,omitempty"` // how many of them have no row yet
 	Subjects []string    `json:"subjects,omitempty"` // what it writes on each host: see HostAction.Subjects
+	Plan     string      `json:"plan,omitempty"`     // digest of the JSON object of what each host may get, if it is bound to a plan
 
 	Orchestration *OrchestrationRun `json:"orchestration,omitempty"` // if its action is the run of one
 

@@ -25,7 +25,8 @@ const diff = "@@ -8,3 +8,3 @@\n server {\n-  listen 80;\n+  listen 8443;\n }\n";
 const states = Object.values(hostStates);
 const hosts = Array.from({ length: 120 }, (_, i) => ({ host: `web-${i}`, state: worstFirst[i % 19] ?? "succeeded" }));
 const planned = (host, task) => ({ host, changes: [{ tasks: [{ description: "update file site", ...task }] }] });
-const plan = { dryRun: true, count: 2, hosts: [planned("web-1", { diff }), planned("web-2", { error: "the variable port is missing" })] };
+const plannedHosts = [planned("web-1", { diff }), planned("web-2", { error: "the variable port is missing" })];
+const plan = { id: "example", dryRun: true, count: 2, hosts: plannedHosts };
 const points = Array.from({ length: 24 }, (_, i) => ({ time: hoursAgo(23 - i), value: (i * i) % 7 }));
 const columns = [
   { title: "Host", value: (row) => row.host },

@@ -1,6 +1,11 @@
 package orchestrate
 
 import (
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/json"
+	"strings"
+
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/plan"
@@ -28,7 +33,7 @@ func withGenerated(tx *state.Tx, contexts []*model.ContextRow, queue func() erro
 		for _, param := range missing {
 			row := &model.SettingRow{
 				ID: model.NewID(), Owner: written.Owner, Name: param.Key, Version: 1,
-				Value: model.GenerateSecret(param.Generate), Schema: model.SecretSchema(nil), Generated: true,
+				Value: generateSecret(tx, param.Key, param.Generate), Schema: model.SecretSchema(nil), Generated: true,
 			}
 			if err := state.Put(tx, row); err != nil {
 				return err
@@ -45,6 +50,16 @@ func withGenerated(tx *state.Tx, contexts []*model.ContextRow, queue func() erro
 		return err
 	}
 	return planChanges(tx, before, p, planned...)
+}
+
+// generateSecret returns a new secret of n characters for a key. In a dry run it depends only on the key, so that two plans are equal.
+func generateSecret(tx *state.Tx, key string, n int) json.RawMessage {
+	if !tx.IsDryRun() {
+		return model.GenerateSecret(n)
+	}
+	sum := sha256.Sum256([]byte(key))
+	sample := strings.NewReplacer("+", "", "/", "").Replace(base64.RawStdEncoding.EncodeToString(sum[:])) // letters and digits, like a real one
+	return model.ToJSON(strings.Repeat(sample, n/len(sample)+1)[:n])
 }
 
 // isImporting reports whether an organization is being imported. Its settings are not complete then, and no host has a machine.

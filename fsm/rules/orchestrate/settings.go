@@ -98,7 +98,7 @@ func (p *settingWriter) fillValue(tx *state.Tx, doc *model.Setting, old *model.S
 	case doc.Hosts != "":
 		return true, p.fillHostList(tx, doc, old)
 	case doc.Generate > 0:
-		doc.Value, doc.Schema = model.GenerateSecret(doc.Generate), model.SecretSchema(doc.Schema)
+		doc.Value, doc.Schema = generateSecret(tx, doc.Key, doc.Generate), model.SecretSchema(doc.Schema)
 	case doc.Sealed != "":
 		doc.Schema = model.SecretSchema(doc.Schema)
 		if old != nil && old.Sealed == doc.Sealed { // its owner may have been renamed since

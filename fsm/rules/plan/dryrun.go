@@ -16,35 +16,67 @@ import (
 	"github.com/muster-hq/muster/internal/collection/patch"
 )
 
-// Machine describes the files that are rendered for a new machine: those of its platform and distribution.
-func (o *HostPlan) Machine() []model.PlanTask {
-	var out []model.PlanTask
+// machineFile is a file of a platform or distribution, rendered for a new machine.
+type machineFile struct {
+	of      model.TemplatedRow
+	owner   model.Owner
+	file    *model.File
+	content []byte
+	failure error // of the settings
+	err     error // of the template
+}
+
+// machineFiles renders the files of a host's platform and distribution.
+func machineFiles(r state.Reader, h *model.HostRow, see See) (out []machineFile) {
 	boot := Boot{Node: "http://NODE", Bus: []string{"amqps://BUS"}} // the leader fills these in when it creates the machine
 	add := func(k model.TemplatedRow, owner model.Owner) {
-		re, failure := rendererFor(context.Background(), o.After, o.Host, owner, o.masked, boot)
+		re, failure := rendererFor(context.Background(), r, h, owner, see, boot)
 		for i := range *k.FileList() {
-			f := &(*k.FileList())[i]
-			t := model.PlanTask{
-				OrderNum: len(out), Description: "Render file " + f.Name + " of " + k.Table() + " " + k.Base().Name,
-				Collection: model.TypeFiles, Resource: f.Name, Action: "render",
+			f := machineFile{of: k, owner: owner, file: &(*k.FileList())[i], failure: failure}
+			if failure == nil {
+				f.content, _, f.err = re.file(k, f.file)
 			}
-			if failure != nil {
-				t.Error = failure.Error()
-			} else if is, _, err := re.file(k, f); err != nil {
-				t.Error = "file " + f.Name + ": " + err.Error()
-				t.Note = o.unknownProperties()
-			} else {
-				t.Diff, t.Note = o.differ(f.Name, nil, is, false, true)
-				t.Note = cmp.Or(t.Note, o.replacedType(owner, is))
-			}
-			out = append(out, t)
+			out = append(out, f)
 		}
 	}
-	if ctx, p, err := lookup.PlatformOf(o.After, o.Host.OrgID, o.Host.ID); err == nil {
+	if ctx, p, err := lookup.PlatformOf(r, h.OrgID, h.ID); err == nil {
 		add(p, lookup.OwnerOf(ctx))
 	}
-	if ctx, d, err := lookup.DistributionOf(o.After, o.Host.OrgID, o.Host.ID); err == nil {
+	if ctx, d, err := lookup.DistributionOf(r, h.OrgID, h.ID); err == nil {
 		add(d, lookup.OwnerOf(ctx))
+	}
+	return out
+}
+
+// MachineFileDigests returns the names and digests of the files for a new machine. A file that may contain the time counts by its template.
+func MachineFileDigests(r state.Reader, h *model.HostRow) (out []string) {
+	for _, f := range machineFiles(r, h, func(model.Owner, bool) bool { return true }) {
+		if p := parsedFile(r, f.of, f.file); p.timed() {
+			f.content = p.content
+		}
+		out = append(out, f.file.Name, state.Digest(f.content))
+	}
+	return out
+}
+
+// Machine describes the files that are rendered for a new machine: those of its platform and distribution.
+func (o *HostPlan) Machine() (out []model.PlanTask) {
+	for _, f := range machineFiles(o.After, o.Host, o.masked) {
+		name := f.file.Name
+		t := model.PlanTask{
+			OrderNum: len(out), Description: "Render file " + name + " of " + f.of.Table() + " " + f.of.Base().Name,
+			Collection: model.TypeFiles, Resource: name, Action: "render",
+		}
+		switch {
+		case f.failure != nil:
+			t.Error = f.failure.Error()
+		case f.err != nil:
+			t.Error, t.Note = "file "+name+": "+f.err.Error(), o.unknownProperties()
+		default:
+			t.Diff, t.Note = o.differ(name, nil, f.content, false, true)
+			t.Note = cmp.Or(t.Note, o.replacedType(f.owner, f.content))
+		}
+		out = append(out, t)
 	}
 	return out
 }

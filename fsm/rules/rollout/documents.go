@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
@@ -160,7 +161,7 @@ func (v Viewer) describe(all, s status) model.Rollout {
 		doc.Reason = runWaits(s.RolloutRow)
 	case s.Halt == model.RolloutCancelled || s.Outcome == model.RolloutCancelled:
 		doc.Reason = "cancelled: hosts that have begun finish first"
-	case doc.State == model.RolloutStopped && s.Wave > 0 && !all.has(model.RolloutFailed):
+	case doc.State == model.RolloutStopped && s.Wave > 0 && !all.has(model.RolloutFailed) && !strings.HasPrefix(s.Reason, differsFromPlan):
 		doc.Reason = "its failed hosts are repaired: resume it"
 	case doc.State == model.RolloutStopped || doc.State == model.RolloutPaused:
 		doc.Reason = s.Reason

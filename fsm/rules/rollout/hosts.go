@@ -18,6 +18,9 @@ func (w World) release(tx *state.Tx, ro *model.RolloutRow, decided *model.Rollou
 		decided.State, decided.Wave, decided.Reason, decided.Ended = model.RolloutRunning, ro.Wave, "", time.Time{}
 		return agents.EndRolloutHost(tx, decided, model.RolloutSucceeded, "")
 	}
+	if stops, err := w.stopsForPlan(tx, ro, decided); stops || err != nil {
+		return err
+	}
 	if decided.Turn != nil {
 		return w.beginTurn(tx, ro, decided)
 	}

@@ -58,7 +58,7 @@ func (w World) nextWork(r state.Reader, s status) step {
 	case ro.Halt == model.RolloutCancelled:
 		return s.cancellation(r)
 	case !s.state().Open():
-		ro.Active, ro.Halt, ro.Reason = false, "", ""
+		ro.Active, ro.Halt, ro.Reason, ro.Plan = false, "", "", ""
 		return step{rollout: &ro}
 	case ro.Halt == model.RolloutPaused:
 		return step{}

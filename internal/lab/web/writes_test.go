@@ -40,3 +40,21 @@ func TestDraftHasOnlyEditedFieldsAndEndsWithSignOut(t *testing.T) {
 	p.See("Sign in")
 	wantAbsent(t, "the storage", p.Eval("JSON.stringify(localStorage)"), "private")
 }
+
+func TestEditAfterThePlanIsRefusedAndItsNewPlanIsShown(t *testing.T) {
+	t.Parallel()
+	m := startMachines(lab.Organization(t, "Bound plan"), "web1")
+	m.Do("POST", "{O}/applications/", `{"name": "note", "format": 2, "files": [{"name": "note", "path": "/etc/note", "content": "reviewed"}]}`)
+	p := m.Open("{O}/hosts/Production/web1")
+	p.Click("Install application")
+	p.Fill("Application", "note")
+	p.See("Plan: 1 host", "reviewed")
+	m.Upload("{O}/applications/note/files/note/content", "edited meanwhile")
+	p.Click("css:dialog .primary")
+	p.See("The plan has changed", "Production/web1", "edited meanwhile")
+	if status, _ := m.Try("GET", "{O}/environments/Production/hosts/web1/applications/note", nil); status != 404 {
+		t.Errorf("after the refusal, the installation has status %d", status)
+	}
+	submit(p)
+	m.WaitFor("{O}/environments/Production/hosts/web1/applications/note/files/note", "edited meanwhile")
+}

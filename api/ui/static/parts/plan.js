@@ -16,10 +16,12 @@ function requestKey(request) {
 
 /**
  * usePlan returns {plan, error, current} of the dry run of a request. While the request changes, the last plan stays, and current is false.
+ * Send the write with {plan: plan.id} in its query. After a 409, renew asks for the plan again; renewing is true until that is there.
  * @param {import("../api.js").Request | null} request
  */
 export function usePlan(request) {
   const [result, setResult] = useState({});
+  const [round, setRound] = useState(0);
   const key = request ? requestKey(request) : "";
   useEffect(() => {
     if (!request) return;
@@ -28,10 +30,10 @@ export function usePlan(request) {
     async function ask() {
       try {
         const { data } = await send({ ...request, as: undefined, query: { ...request.query, dry_run: true }, signal: abort.signal });
-        setResult({ key, plan: data });
+        setResult({ key, round, plan: data });
       } catch (error) {
         if (abort.signal.aborted) return;
-        setResult({ key, error });
+        setResult({ key, round, error });
         if (error.temporary) timer = setTimeout(ask, 2000);
       }
     }
@@ -39,8 +41,9 @@ export function usePlan(request) {
       clearTimeout(timer);
       abort.abort();
     };
-  }, [key]);
-  return request ? { plan: result.plan, error: result.error, current: result.key === key } : { current: false };
+  }, [key, round]);
+  const { plan, error } = request ? result : {};
+  return { plan, error, current: result.key === key, renewing: result.round !== round, renew: () => setRound(round + 1) };
 }
 
 /** hostNames names the first of a list of ENVIRONMENT/HOST. */
@@ -144,6 +147,7 @@ export function Plan({ plan }) {
       ${groups.slice(0, shown).map((group, i) => html`<${Group} key=${group.hosts[0]} ...${group} first=${i === 0} />`)}
       ${groups.length > shown && html`<p><button type="button" class="link" onClick=${() => setShown(Infinity)}>Show more hosts</button></p>`}
       ${plan.leftOut > 0 && html`<p class="muted">The steps of ${count(plan.leftOut, "more host")} are not shown.</p>`}
+      ${!plan.id && html`<p class="differs">This plan is too large to bind: hosts may get later edits, too.</p>`}
       ${plan.noAccessToAllResources && html`<p class="differs">Hosts that you may not see will change, too.</p>`}
       ${
         plan.selected?.length > 1 &&

@@ -65,14 +65,15 @@ export function WriteForm({
   const [typed, setTyped] = useState("");
   const [saving, setSaving] = useState(false);
   const [failure, setFailure] = useState(undefined);
-  const { plan, error, current } = usePlan(request && { ...request, query: { ...request.query, ...waves } });
+  const { plan, error, current, renewing, renew } = usePlan(request && { ...request, query: { ...request.query, ...waves } });
   // A write whose answers were all lost may be done. So the next click on the same plan sends the same key.
   const attempt = useMemo(() => ({ key: randomKey() }), [plan]);
-  const ready = current && !error && !saving && (!typeName || typed === typeName);
+  const ready = current && !renewing && !error && !saving && (!typeName || typed === typeName);
   useEffect(() => void (error && onError?.(error)), [error]);
   useEffect(() => void (current || setFailure(undefined)), [current]);
 
-  async function submit(query = {}) {
+  // Other parameters make a request that the plan is not of, such as one that changes no host.
+  async function submit(query = { plan: plan?.id }) {
     if (!ready) return;
     setSaving(true);
     setFailure(undefined);
@@ -84,6 +85,7 @@ export function WriteForm({
       await onDone?.(answer);
     } catch (refusal) {
       setFailure(refusal);
+      if (refusal.status === 409) renew();
       onError?.(refusal);
     }
     setSaving(false);
@@ -103,7 +105,7 @@ export function WriteForm({
           ${fields?.(atFields)}
           ${children}${typeName ? html`<${Field} label="Type “${typeName}” to confirm" value=${typed} onInput=${setTyped} />` : null}
         </div>
-        ${request && !plan && !current ? html`<div class="plan"><p class="muted">Computing the plan</p></div>` : html`<${Plan} plan=${plan && { ...plan, ...known }} />`}
+        ${request && !plan && !current ? html`<div class="plan"><p class="muted">Computing the plan</p></div>` : html`<${Plan} plan=${plan && { ...plan, ...(known?.hosts && plan.hosts.length > 0 ? {} : known) }} />`}
       </div>
       <${ErrorMessage} error=${!atFields && (failure ?? error)} />
       ${offersWaves && html`<${Waves} waves=${waves} planned=${plan?.waves} onChange=${setWaves} />`}

@@ -60,19 +60,22 @@ function Attributes({ expected, actual }) {
 /** Reapply has its plan beside its button; the diff is above. */
 function Reapply({ host, path, item, online, children }) {
   const request = { method: "PUT", path: `${path}/drift/_reapply`, query: { resource: item.id } };
-  const { plan, error } = usePlan(request);
+  const { plan, error, renewing, renew } = usePlan(request);
   const [saving, setSaving] = useState(false);
   const [failure, setFailure] = useState(undefined);
   const tasks = plan?.hosts.flatMap((entry) => entry.changes).flatMap((change) => change.tasks) ?? [];
   const describe = (task) =>
     item.type === "files" ? task.description.replace(`file ${item.name}`, () => `file ${item.title}`) : task.description;
   const steps = tasks.map((task) => describe(task) + (task.error ? ` (would fail: ${task.error}).` : "."));
-  const ready = steps.length > 0 && !saving;
+  const ready = steps.length > 0 && !renewing && !saving;
   async function reapply() {
     if (!ready) return;
     setSaving(true);
     setFailure(undefined);
-    await write(request, `Reapply ${item.title} on ${host}`).catch(setFailure);
+    await write({ ...request, query: { ...request.query, plan: plan.id } }, `Reapply ${item.title} on ${host}`).catch((refusal) => {
+      setFailure(refusal);
+      renew();
+    });
     setSaving(false);
   }
   return html`

@@ -40,7 +40,7 @@ function describeActions({ counts }) {
   };
 }
 
-/** laterSteps returns the plan of a retry or a resume. Their dry runs have no hosts, since the leader starts these afterwards. */
+/** laterSteps returns the plan of a retry or a resume. Only the dry run that resumes a bound action has hosts of its own. */
 function laterSteps(rollout, action, rows) {
   const state = { retry: "failed", resume: "pending" }[action];
   const step = (row) => ({ description: row.step ? `From step ${row.step}` : rollout.description });

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/rollout"
 )
@@ -128,7 +129,7 @@ func (c command) addRolloutFlags(cmd *cobra.Command) {
 	}
 }
 
-// onSelection prints the plan of an action on the hosts that -q selects, and begins it on exactly these hosts.
+// onSelection prints the plan of an action on the hosts that -q selects, and begins it bound to that plan.
 func (s *session) onSelection(action string, complete actionFunc) (err error) {
 	for _, flag := range []string{"host", "hostgroup", "role", "platform", "distribution", "no-handlers", "property"} {
 		if s.cmd.Flags().Changed(flag) {
@@ -166,6 +167,11 @@ func (s *session) onSelection(action string, complete actionFunc) (err error) {
 		}
 	}
 	req.Hosts, req.DryRun = plan.Selected, false
+	if plan.ID == "" {
+		s.note("warning: %s", planIDText(&plan))
+	} else {
+		op.Query.Set(spec.ParamPlan, plan.ID)
+	}
 	if err := s.callRollout(op); err != nil || action != "pause" {
 		return err
 	}

@@ -239,6 +239,9 @@ func (c command) execute(s *session) (err error) {
 		err = c.call(s)
 	}
 	s.noteWaves()
+	if s.cl != nil && s.cl.UsedPlan() {
+		s.text("plan") // only now it counts as read
+	}
 	checked := c.waits == waitsForHost && len(s.waves()) > 0 // a check or a soak follows the host's change, and only the rollout has its result
 	all := (selects || checked || c.waits == waitsForAll || c.waits == waitsForRollout) && s.on("wait")
 	if all && (err == nil || errors.Is(err, errDifferences)) {

@@ -177,7 +177,7 @@ func (s *session) decide(route, done string, codes map[string][]string, body fun
 	if err := s.named("org", org); err != nil {
 		return err
 	}
-	if s.on("dry-run") && (len(codes) > 1 || len(slices.Concat(slices.Collect(maps.Values(codes))...)) > spec.MaxCodes) {
+	if (s.on("dry-run") || s.peek("plan") != "") && (len(codes) > 1 || len(slices.Concat(slices.Collect(maps.Values(codes))...)) > spec.MaxCodes) {
 		return usagef("a dry run shows at most %d machines of one environment: choose fewer", spec.MaxCodes)
 	}
 	var all []spec.Decision

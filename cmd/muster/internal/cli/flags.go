@@ -134,10 +134,18 @@ func (s *session) noteUnusedFlags() {
 	})
 }
 
-// refuseDryRun returns an error if --dry-run is given to a command that writes without the API.
+// refuseDryRun returns an error if --dry-run or --plan is given to a command that writes without the API.
 func (s *session) refuseDryRun() error {
 	if s.on("dry-run") {
 		return usagef("%s has no dry run: leave out --dry-run", s.cmd.CommandPath())
+	}
+	return s.refusePlan(s.cmd.CommandPath() + " has no dry run")
+}
+
+// refusePlan returns an error if --plan is given. why says why the command cannot be bound.
+func (s *session) refusePlan(why string) error {
+	if s.peek("plan") != "" {
+		return usagef("%s, so no plan can bind it: leave out --plan", why)
 	}
 	return nil
 }

@@ -72,7 +72,8 @@ Secrets whose values are not in the folder are named, and not created.`,
 what it would delete (-) with --prune. Missing fields, collections without a folder, and fields that
 only the server sets are ignored. Secrets are not shown.
 
--o markdown prints a comment for a pull request. For a site it also has the plan for hosts, and fails if apply would be refused.`,
+-o markdown prints a comment for a pull request. For a site it also has the plan for hosts, and fails if apply would be refused.
+Its last line has the id of the plan, for muster apply --prune --plan ID.`,
 			example: "  muster diff ./acme\n  muster diff ./acme --detailed-exitcode || echo drifted\n  muster diff ./site -o markdown > comment.md",
 			flags: folderFlags(func(f *pflag.FlagSet) {
 				f.Bool("detailed-exitcode", false, "exit with 2 if there are differences, with 0 only if there are none")
@@ -80,7 +81,8 @@ only the server sets are ignored. Secrets are not shown.
 		{use: "apply -f DIR", short: "Apply a folder to the server", run: applyFolder, in: []string{"org"}, waits: waitsForAll,
 			long: `Apply a site (see muster init) as one transaction: all of it is written or nothing, each host gets one change, and all are one
 rollout, in the waves of their environments. A step that is known to fail on a host refuses it, unless --force is given. --dry-run
-prints the plan. --prune deletes only what this site has created, never a host with a machine, and a secret only after a question.
+prints the plan and its id, and --plan ID applies exactly that plan or nothing (exit status 6). --prune deletes only what this site has
+created, never a host with a machine, and a secret only after a question.
 
 A folder in the layout of muster export is applied one object after the other: create missing objects, and update those that differ.
 With --prune also delete objects that only the server has, in collections that have a folder, and in lists that the documents
@@ -341,6 +343,9 @@ func (s *session) applyObjects(c comparison) ([]folder.Difference, error) {
 
 // apply applies the differences to the server, and prints a line for each.
 func (s *session) apply(org string, all []folder.Difference) error {
+	if err := s.refusePlan("unlike a site, this folder is written one object after the other"); err != nil {
+		return err
+	}
 	if s.on("dry-run") {
 		return s.tryApply(org, all)
 	}

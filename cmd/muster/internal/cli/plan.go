@@ -33,6 +33,7 @@ func (s *session) printPlan(err error) error {
 		}
 	} else {
 		writePlan(&b, &tried.Plan)
+		writePlanID(&b, &tried.Plan)
 	}
 	_, err = io.WriteString(s.w, b.String())
 	return err
@@ -63,6 +64,20 @@ func writePlan(b *strings.Builder, p *model.Plan) {
 		fmt.Fprintf(b, "%s would be %s: %d\n", cmp.Or(nouns[noun], noun), did, o.Count)
 	}
 	writePlanHosts(b, p)
+}
+
+// writePlanID formats the flag that binds a write to its plan.
+func writePlanID(b *strings.Builder, p *model.Plan) {
+	if p.Untried == "" {
+		fmt.Fprintf(b, "\n%s\n", planIDText(p))
+	}
+}
+
+func planIDText(p *model.Plan) string {
+	if p.ID == "" {
+		return "This plan has no id, since rendering all its hosts takes too long: change fewer hosts at a time."
+	}
+	return "To do exactly this or nothing: --plan " + oneLine(p.ID)
 }
 
 // someHosts names the first hosts of a list.

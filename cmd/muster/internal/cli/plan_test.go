@@ -2,8 +2,10 @@ package cli
 
 import (
 	"encoding/json"
+	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
 )
@@ -72,4 +74,91 @@ func TestPlanNamesNoTables(t *testing.T) {
 	if !strings.Contains(b.String(), "machine operation would be created: 1") {
 		t.Error(b.String())
 	}
+}
+
+// planIn returns the flag at the end of a plan.
+func planIn(t *testing.T, output string) string {
+	t.Helper()
+	_, id, ok := strings.Cut(output, "\nTo do exactly this or nothing: --plan ")
+	if !ok {
+		t.Fatalf("the plan has no id: %s", output)
+	}
+	return " --plan " + strings.TrimSpace(id)
+}
+
+func TestCommandDoesExactlyItsPlanOrNamesTheHostsThatDiffer(t *testing.T) {
+	t.Parallel()
+	e, site := shop(t, 2)
+	for _, line := range []string{"setting set port 81 -E Dev", "setting set port 82 -q app:web", "host reapply Dev/h01", "setting set greeting --generate 20 --host Dev/h01"} {
+		plan := planIn(t, e.ok(line+" --dry-run"))
+		e.ok("file update motd --application web --mode 600")
+		e.expect(line+plan, exitConflict, "Dev/h01")
+		e.ok("file update motd --application web --mode 644")
+		site.Settle()
+		if _, errs, code := e.run(line + plan); code != exitDone || strings.Contains(errs, "no effect") {
+			t.Errorf("muster %s: %d %s", line, code, errs)
+		}
+		site.Settle()
+	}
+	plan := planIn(t, e.ok("environment create Lab --dry-run"))
+	e.expect("environment list"+plan, exitDone, "--plan has no effect here")
+	e.expect("environment create Lab --plan 9f2c", exitUsage, "is not the id of a plan")
+	e.expect("cluster rotate-gossip-key"+plan, exitUsage, "no plan can bind it")
+	e.ok("export " + e.dir + "/exported")
+	e.expect("apply -f "+e.dir+"/exported"+plan, exitUsage, "no plan can bind it")
+}
+
+func TestActionOnASelectionStopsForAnEditUntilItsNewPlanIsAccepted(t *testing.T) {
+	t.Parallel()
+	e, site := shop(t, 2, "applications/extra.yaml", "format: 2\nfiles: [{name: x, path: /x, content: reviewed}]\n")
+	e.ok("host install extra -q app:web --batch 1")
+	site.Lead()
+	e.edit("applications/extra.yaml", "reviewed", "edited")
+	e.ok("apply -f " + e.folder)
+	site.Settle()
+	site.ExpectFiles("h01")
+	e.expect("rollout resume", exitConflict, "Dev/h01")
+	e.ok("rollout resume" + planIn(t, e.ok("rollout resume --dry-run")))
+	site.Settle()
+	site.ExpectFiles("h01", "edited")
+}
+
+func TestMergeAppliesWhatThePullRequestShowedWithAnotherKey(t *testing.T) {
+	t.Parallel()
+	e, site := shop(t, 2, "applications/old.yaml", "format: 2\n")
+	keyFile := func(name string) string {
+		return " --appkey-file " + e.file(name, e.ok("key create "+name+" --group admin -o jsonpath={.token}"))
+	}
+	review, merge := "diff -o markdown "+e.folder+keyFile("review"), "apply --prune -f "+e.folder+keyFile("merge")
+	empty := planIn(t, e.ok(review))
+	e.ok(merge + empty)
+
+	if err := os.Remove(e.folder + "/applications/old.yaml"); err != nil {
+		t.Fatal(err)
+	}
+	e.writeSite("applications/new.yaml", "format: 2\nparameters: [{key: pw, generate: 16}]\nfiles: [{name: x, path: /x, content: '${pw}'}]\n")
+	e.edit("muster.yaml", "[web]", "[web, new]")
+	e.edit("applications/web.yaml", "v1", "v2")
+	e.expect(merge+empty, exitConflict, "another request")
+	plan := planIn(t, e.ok(review))
+	if again := planIn(t, e.ok(merge+" --dry-run")); again != plan {
+		t.Errorf("diff has%s, and apply has%s", plan, again)
+	}
+	e.expect(strings.Replace(merge, " --prune", "", 1)+plan, exitConflict, "another request")
+
+	e.ok("setting set greeting own --host Dev/h01")
+	if _, errs, code := e.run(merge + plan); code != exitConflict || !strings.Contains(errs, "Dev/h01") || strings.Contains(errs, "Dev/h00") {
+		t.Errorf("after an edit for h01: %d %s", code, errs)
+	}
+	e.ok("setting delete greeting --host Dev/h01")
+	e.ok("setting set unrelated 1 -E Dev")
+	site.Advance(3 * 24 * time.Hour)
+	site.Settle()
+	e.ok("organization key rotate")
+	if _, errs, code := e.run(merge + plan); code != exitDone || strings.Contains(errs, "no effect") {
+		t.Fatalf("after unrelated edits: %d %s", code, errs)
+	}
+	site.Settle()
+	site.ExpectFiles("h01", "own v1 80", "hello v1 80", "hello v2 80")
+	e.expect("application show old", exitFailed, "")
 }

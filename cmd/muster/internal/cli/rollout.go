@@ -79,7 +79,8 @@ func rolloutCommand() command {
 			{use: "pending", short: "List the rollouts whose changes are still being created, host by host", route: "rollouts.pending.list", list: true,
 				columns: columns("DESCRIPTION", "description", "CREATED", "created", "BY", "actor", "HOSTS DONE", "done")},
 			rolloutOutputCommand(), pause, retry, revert, cancel, typeCommand("orchestration"), typeCommand("pipeline"),
-			control("resume", "Continue a paused or stopped rollout", "After a stop, failures are counted from zero."),
+			control("resume", "Continue a paused or stopped rollout", "After a stop, failures are counted from zero. If hosts would get something other than\n"+
+				"the plan of an action has shown, --dry-run shows the new plan, and --plan ID accepts it."),
 			{use: "default", short: "Show or set the waves of all writes that change several hosts", run: defaultWaves, flags: limitFlags,
 				example: "  muster rollout default --batch 10% --max-failures 2\n  muster rollout default --batch all      # no waves"},
 		}}

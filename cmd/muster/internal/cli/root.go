@@ -104,6 +104,7 @@ func connectionFlags(f *pflag.FlagSet) {
 	f.String("password-file", "", "file with the password ($MUSTER_PASSWORD_FILE)")
 	f.String("appkey-file", "", "file with the token of an application key, used instead of the user ($MUSTER_APPKEY_FILE)")
 	f.Bool("dry-run", false, "only show what would be done: hosts, tasks, and differences in files")
+	f.String("plan", "", "do exactly what --dry-run has shown under this `ID`, or nothing")
 	outputFlag(f)
 }
 

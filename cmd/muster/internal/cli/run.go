@@ -76,6 +76,9 @@ func startRun(s *session) (err error) {
 	if request.Q, err = s.runSelector(request.Command); err != nil {
 		return err
 	}
+	if err := s.refusePlan("an inventory run changes no host"); err != nil {
+		return err
+	}
 	if s.on("dry-run") {
 		return s.previewRun(request)
 	}

@@ -140,6 +140,7 @@ func listens(root string) bool {
 // clientOf returns a client for the API at root, with the credentials in flags and variables, or else in the login.
 func (s *session) clientOf(root string) (*client.Client, error) {
 	cfg := client.Config{URL: root, User: s.value("user"), RetryFor: writeTimeout, DryRun: s.peek("dry-run") == "true", Waves: s.waves(), Warn: s.noteWarnings, HTTP: s.http}
+	cfg.Plan = s.peek("plan")
 	appkey, password := s.value("appkey-file"), ""
 	if cfg.User != "" { // with a login, only some commands need the password
 		password = s.value("password-file")

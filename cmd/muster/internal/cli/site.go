@@ -216,6 +216,10 @@ func (s *session) planSite(op client.Op) (*model.Plan, error) {
 // applySite applies a site as one transaction. It returns the differences that were applied.
 func (s *session) applySite(c comparison) ([]folder.Difference, error) {
 	var first []folder.Difference
+	bound := s.peek("plan") != ""
+	if c.newOrganization && bound {
+		return nil, model.Errorf(model.Conflict, "the organization %q does not exist, so it has no plans; nothing was done", c.local.Organization)
+	}
 	if c.newOrganization && !s.on("dry-run") { // the writes of a site need their organization
 		if err := s.cl.Call(s.ctx, client.Op{Name: "organizations.create", Body: map[string]string{"name": c.local.Organization}}, nil); err != nil {
 			return nil, err
@@ -234,7 +238,7 @@ func (s *session) applySite(c comparison) ([]folder.Difference, error) {
 			return nil, err
 		}
 	}
-	if len(all) == 0 {
+	if len(all) == 0 && !bound {
 		return first, nil
 	}
 	if c.newOrganization {
@@ -245,7 +249,7 @@ func (s *session) applySite(c comparison) ([]folder.Difference, error) {
 	if err == nil {
 		err = s.checkPlan(op, secrets)
 	}
-	if err != nil || s.on("dry-run") {
+	if s.text("plan"); err != nil || s.on("dry-run") || len(all) == 0 { // the dry run has compared the plan
 		return all, err
 	}
 	if err := s.cl.Call(s.ctx, op, nil); err != nil {
@@ -257,13 +261,19 @@ func (s *session) applySite(c comparison) ([]folder.Difference, error) {
 // checkPlan tries the writes of a site, prints the plan of a dry run, and returns an error if they must not be sent.
 func (s *session) checkPlan(op client.Op, secrets []string) error {
 	p, err := s.planSite(op)
-	if err != nil {
-		return fmt.Errorf("%w; nothing was done", err)
+	if err != nil && !strings.Contains(err.Error(), "nothing was done") {
+		err = fmt.Errorf("%w; nothing was done", err)
 	}
-	if s.on("dry-run") && s.tabular() {
+	if err != nil {
+		return err
+	}
+	if s.on("dry-run") && !s.tabular() {
+		s.note("%s", planIDText(p))
+	} else if s.on("dry-run") {
 		var b strings.Builder
 		b.WriteString("\nNothing was done.\n")
 		writePlanHosts(&b, p)
+		writePlanID(&b, p)
 		if _, err := io.WriteString(s.w, b.String()); err != nil {
 			return err
 		}
@@ -314,7 +324,7 @@ func (s *session) printMarkdown(c comparison) (refused error) {
 		writeDifferences(&objects, c.all)
 		writeBlock(&b, objects.String())
 	}
-	if c.site != nil && len(c.all) > 0 && !c.newOrganization {
+	if c.site != nil && !c.newOrganization {
 		var p *model.Plan
 		op, err := s.siteOp(c)
 		if err == nil {
@@ -334,8 +344,13 @@ func (s *session) printMarkdown(c comparison) (refused error) {
 		if p != nil {
 			writePlanHosts(&hosts, p)
 		}
-		b.WriteString("\n### Hosts\n")
-		writeBlock(&b, hosts.String())
+		if len(c.all) > 0 || refused != nil {
+			b.WriteString("\n### Hosts\n")
+			writeBlock(&b, hosts.String())
+		}
+		if p != nil && refused == nil { // also without differences, so that a merge applies none that arise later
+			writePlanID(&b, p)
+		}
 	}
 	_, err := io.WriteString(s.w, b.String())
 	return cmp.Or(err, refused)

@@ -40,8 +40,8 @@ ENVIRONMENT+HOST.muster or ORGANIZATION+ENVIRONMENT+HOST.muster. It needs OpenSS
 }
 
 func runSSH(s *session) error {
-	if s.on("dry-run") {
-		return usagef("a session has no dry run: leave out --dry-run")
+	if s.on("dry-run") || s.peek("plan") != "" {
+		return usagef("a session has no dry run: leave out --dry-run and --plan")
 	}
 	config, stdio, knownHosts := s.on("config"), s.on("stdio"), s.on("known-hosts")
 	switch {
@@ -204,8 +204,8 @@ func hostLogsCommand() command {
 }
 
 func printJournal(s *session, op client.Op) error {
-	if s.on("dry-run") {
-		return usagef("a session has no dry run: leave out --dry-run")
+	if s.on("dry-run") || s.peek("plan") != "" {
+		return usagef("a session has no dry run: leave out --dry-run and --plan")
 	}
 	lines, err := s.cmd.Flags().GetUint("lines")
 	if err != nil {

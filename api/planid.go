@@ -1,0 +1,176 @@
+package api
+
+import (
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/binary"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+)
+
+// A plan id is a list of numbers below planPrime, each written with four digits of base 32:
+//
+//   - one is a hash of the request,
+//   - three are a hash of the request and all hosts, and decide whether the plan still holds,
+//   - the others are checksums of a Reed-Solomon code over the hosts. They locate the hosts that differ, so no node has to store a plan.
+const (
+	planPrime    = 1<<20 - 3
+	planDigits   = 4
+	planHashes   = 4
+	minChecksums = 3
+	maxChecksums = 17 // they locate 8 differences in a plan of any size, and all in a plan of up to 16 hosts
+)
+
+// planID is a parsed plan id.
+type planID []uint64
+
+// parsePlanID returns false for a string that is no plan id.
+func parsePlanID(text string) (id planID, ok bool) {
+	if n := len(text) / planDigits; len(text)%planDigits != 0 || n < planHashes+minChecksums || n > planHashes+maxChecksums {
+		return nil, false
+	}
+	for digits := range slices.Chunk([]byte(text), planDigits) {
+		n, err := strconv.ParseUint(string(digits), 32, 64)
+		if err != nil || n >= planPrime {
+			return nil, false
+		}
+		id = append(id, n)
+	}
+	return id, true
+}
+
+// String returns the id as users see it.
+func (id planID) String() string {
+	var b strings.Builder
+	for _, n := range id {
+		fmt.Fprintf(&b, "%0*s", planDigits, strconv.FormatUint(n, 32))
+	}
+	return b.String()
+}
+
+// planKey is the secret for the plans of one request. The ids of two requests are unrelated, so comparing them tests no guess at a secret.
+type planKey []byte
+
+// keyedHash returns the HMAC of a list of strings.
+func keyedHash(key []byte, texts ...string) []byte {
+	mac := hmac.New(sha256.New, key)
+	for _, s := range texts {
+		fmt.Fprintf(mac, "%d:%s", len(s), s)
+	}
+	return mac.Sum(nil)
+}
+
+// number hashes strings to a number that is below planPrime and not 0.
+func (k planKey) number(texts ...string) uint64 {
+	return binary.BigEndian.Uint64(keyedHash(k, texts...))%(planPrime-1) + 1
+}
+
+// id returns the id of the request's plan for hosts.
+func (k planKey) id(hosts orchestrate.Digests) planID {
+	var all []string
+	for _, host := range slices.Sorted(maps.Keys(hosts)) {
+		all = append(all, host, hosts[host])
+	}
+	id, sum := planID{k.number("request")}, string(keyedHash(k, all...))
+	for i := 1; i < planHashes; i++ {
+		id = append(id, k.number("plan", strconv.Itoa(i), sum))
+	}
+	return append(id, k.checksums(hosts, min(minChecksums+2*len(hosts), maxChecksums))...)
+}
+
+// position returns the place of a host in the code.
+func (k planKey) position(host string) uint64 { return k.number("host", host) }
+
+// checksums returns, for each j below n, the sum over all hosts of digest × position^j.
+func (k planKey) checksums(hosts orchestrate.Digests, n int) []uint64 {
+	sums := make([]uint64, n)
+	for host, digest := range hosts {
+		x, term := k.position(host), k.number("digest", host, digest)
+		for j := range sums {
+			sums[j], term = (sums[j]+term)%planPrime, term*x%planPrime
+		}
+	}
+	return sums
+}
+
+// differences returns the hosts that differ between an earlier plan of the request and hosts, and how many there are. others are the hosts
+// that only the earlier plan may have had; one that is in neither is only counted. The count is 0 if too many differ to locate them.
+func (k planKey) differences(earlier planID, hosts orchestrate.Digests, others []string) (found []string, count int) {
+	sums := k.checksums(hosts, len(earlier)-planHashes) // only the hosts that differ remain in them
+	for j := range sums {
+		sums[j] = (sums[j] + planPrime - earlier[planHashes+j]) % planPrime
+	}
+	all := slices.Sorted(maps.Keys(hosts))
+	if locator := locatorOf(sums); 2*(len(locator)-1) < len(sums) {
+		taken := map[uint64]bool{}
+		for _, host := range slices.Concat(all, others) {
+			if x := k.position(host); !taken[x] && isRoot(locator, x) {
+				found, taken[x] = append(found, host), true
+			}
+		}
+		return found, len(locator) - 1
+	}
+	if !k.explain(sums, all) {
+		return nil, 0
+	}
+	for i, host := range all {
+		if !k.explain(sums, slices.Concat(all[:i], all[i+1:])) {
+			found = append(found, host)
+		}
+	}
+	return found, len(found)
+}
+
+// explain reports whether checksums are known to contain no hosts but these. Removing a host uses up one checksum.
+func (k planKey) explain(sums []uint64, hosts []string) bool {
+	if len(hosts) >= len(sums) {
+		return false
+	}
+	sums = slices.Clone(sums)
+	for _, host := range hosts {
+		x := k.position(host)
+		for j := range len(sums) - 1 {
+			sums[j] = (sums[j+1] + (planPrime-x)*sums[j]) % planPrime
+		}
+		sums = sums[:len(sums)-1]
+	}
+	return slices.Max(sums) == 0
+}
+
+// locatorOf returns the polynomial, highest power first, whose roots are the positions of the hosts in checksums. It is right if these are
+// less than half as many as the checksums. This is the Berlekamp-Massey algorithm without divisions.
+func locatorOf(sums []uint64) []uint64 {
+	locator, previous := make([]uint64, len(sums)+1), make([]uint64, len(sums)+1)
+	locator[0], previous[0] = 1, 1
+	degree, shift, previousMiss := 0, 1, uint64(1)
+	for n := range sums {
+		var miss uint64
+		for i := range degree + 1 {
+			miss = (miss + locator[i]*sums[n-i]) % planPrime
+		}
+		before := slices.Clone(locator)
+		for i := range locator {
+			locator[i] = locator[i] * previousMiss % planPrime
+			if i >= shift {
+				locator[i] = (locator[i] + (planPrime-miss)*previous[i-shift]) % planPrime
+			}
+		}
+		if shift++; miss != 0 && 2*degree <= n {
+			degree, shift, previous, previousMiss = n+1-degree, 1, before, miss
+		}
+	}
+	return locator[:degree+1]
+}
+
+func isRoot(polynomial []uint64, x uint64) bool {
+	var value uint64
+	for _, coefficient := range polynomial {
+		value = (value*x + coefficient) % planPrime
+	}
+	return value == 0
+}

@@ -1,0 +1,218 @@
+package rollout
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// fixedWork is the digest of a turn whose work is fixed already.
+const fixedWork = "-"
+
+// differsFromPlan begins the reason of a rollout that has stopped for its plan.
+const differsFromPlan = "the next host would get something other than the plan has shown: "
+
+// Digests returns the digests of all hosts that a dry run affects, at once or in a later turn. own is the rollout that the write begins or
+// controls, or nil. The digests of its hosts are those that Bind needs.
+func (w World) Digests(ctx context.Context, tx *state.Tx, own *model.RolloutRow) (orchestrate.Digests, error) {
+	out, err := orchestrate.DigestHosts(ctx, tx)
+	if err != nil {
+		return nil, err
+	}
+	further := map[string][]string{} // from the steps of a pipeline, and the runs that the write triggers
+	for _, changed := range state.Changed[model.RolloutRow](tx) {
+		if changed.New == nil {
+			continue
+		}
+		turns, err := w.turnDigests(ctx, tx, changed.New)
+		if err != nil {
+			return nil, err
+		}
+		for id, digest := range turns {
+			if own != nil && own.ID == changed.New.ID {
+				out[id] = digest
+			} else {
+				further[id] = append(further[id], digest)
+			}
+		}
+	}
+	for id, digests := range further {
+		slices.Sort(digests)
+		out[id] = state.Digest(model.ToJSON(append(digests, out[id])))
+	}
+	return out, nil
+}
+
+// Terms returns what the runs of a dry run take from their definitions, apart from what their hosts get.
+func Terms(tx *state.Tx) (terms []string) {
+	for _, ro := range state.Created[model.RolloutRow](tx) {
+		if run := ro.Orchestration; run != nil {
+			terms = append(terms, run.ID+string(model.ToJSON(ro.Waves)))
+		}
+	}
+	slices.Sort(terms)
+	for _, run := range state.Created[model.PipelineRunRow](tx) {
+		for _, s := range run.Steps {
+			terms = append(terms, s.Stage, s.Name, s.Orchestration, s.WebhookID)
+		}
+	}
+	return terms
+}
+
+// turnDigests returns the digests of the hosts to which a dry run gives a turn in a rollout: those that it selects, resumes or retries.
+func (w World) turnDigests(ctx context.Context, tx *state.Tx, ro *model.RolloutRow) (orchestrate.Digests, error) {
+	view, out := tx.Before(), orchestrate.Digests{}
+	old, exists := state.Get[model.RolloutRow](view, ro.Key())
+	if !exists && ro.Selected == "" || exists && !resumes(old, ro) && (ro.Halt == model.RolloutPaused || ro.Outcome != "") {
+		return out, nil
+	}
+	if exists && !resumes(old, ro) {
+		s := load(tx.Untracked(), ro)
+		for _, row := range s.where(s.retries) {
+			out[row.HostID] = fixedWork
+		}
+		return out, nil
+	}
+	ids, err := awaitingTurn(tx.Untracked(), ro)
+	if err != nil {
+		return nil, err
+	}
+	for _, id := range ids {
+		if err := ctx.Err(); err != nil {
+			return nil, err
+		}
+		if exists && ro.Plan == "" {
+			out[id] = fixedWork
+		} else if digest := w.turnDigest(view, *ro, id); digest != "" {
+			out[id] = digest
+		}
+	}
+	return out, nil
+}
+
+// resumes reports whether a rollout is resumed between two of its states.
+func resumes(old, ro *model.RolloutRow) bool {
+	return ro.Halt == "" && (old.HaltIn(ro.Epoch) != "" || ro.Accepted != old.Accepted)
+}
+
+// awaitingTurn returns the ids of the hosts whose own turn has not begun.
+func awaitingTurn(r state.Reader, ro *model.RolloutRow) (ids []string, err error) {
+	if ro.Unlisted > 0 {
+		selected, err := state.DecodedContent[[]string](r, ro.OrgID, ro.Selected)
+		if err != nil {
+			return nil, fmt.Errorf("read the selected hosts: %w", err)
+		}
+		ids = slices.Clone((*selected)[:ro.Unlisted])
+	}
+	for _, row := range state.List[model.RolloutHostRow](r, model.ObjectsOf(ro.Key())) {
+		if row.State == model.RolloutPending && !row.Follows {
+			ids = append(ids, row.HostID)
+		}
+	}
+	return ids, nil
+}
+
+// turnDigest returns the digest of what a host would get if its turn began now, or "" if it would be skipped or refuse.
+func (w World) turnDigest(view *state.View, ro model.RolloutRow, hostID string) string {
+	trial := state.DryRun(view, ro.Actor)
+	if _, err := w.carryOut(trial, &ro, hostID); err != nil {
+		return ""
+	}
+	digest, err := orchestrate.DigestHost(trial, hostID)
+	if err != nil {
+		return ""
+	}
+	var commands []any // they have no tasks, and a job or an orchestration may be edited
+	if run := ro.Orchestration; run != nil {
+		h, _ := state.Get[model.HostRow](view, hostID) // carryOut has found it
+		for _, op := range run.Operations {
+			argv, _ := interpolate(view, op.Argv, h) // likewise
+			commands = append(commands, op, argv)
+		}
+	}
+	return state.Digest(model.ToJSON([]any{digest, ro.Action, commands}))[:32]
+}
+
+// Bind stores the result of Digests with the action that a transaction begins, or with a bound action that it resumes. Each host is
+// compared with it in its turn. Other rollouts need none: the changes of an edit are fixed when it is planned, and a command is in its row.
+func Bind(tx *state.Tx, key string, hosts orchestrate.Digests) (err error) {
+	ro, ok := state.Edit[model.RolloutRow](tx, key)
+	if !ok || ro.Action == nil || actionOf(ro).executes() {
+		return nil
+	}
+	if old, exists := state.Get[model.RolloutRow](tx.Before(), key); exists && (ro.Plan == "" || !resumes(old, ro)) {
+		return nil
+	}
+	if ro.Plan, err = state.PutContent(tx, ro.OrgID, model.ToJSON(hosts)); err != nil {
+		return err
+	}
+	return state.Put(tx, ro)
+}
+
+// differs reports whether the turn of a host would now do something other than its plan has shown.
+func (w World) differs(view *state.View, ro *model.RolloutRow, row *model.RolloutHostRow) (bool, error) {
+	// With changes before its turn, the host links to one that has had its own. Then the rollout itself causes the difference.
+	if ro.Plan == "" || row.State != model.RolloutPending || row.Follows || len(row.Changes) > 0 || moved(view, row) {
+		return false, nil
+	}
+	planned, err := state.DecodedContent[orchestrate.Digests](view, ro.OrgID, ro.Plan)
+	if err != nil {
+		return false, fmt.Errorf("read the plan: %w", err)
+	}
+	now := w.turnDigest(view, *ro, row.HostID)
+	return now != "" && now != (*planned)[row.HostID], nil
+}
+
+// stopsForPlan stops a rollout if a host differs from its plan, and reports whether the host must not begin.
+func (w World) stopsForPlan(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) (bool, error) {
+	if ro.Plan != "" && ro.Halt == model.RolloutStopped && row.State == model.RolloutPending { // for an earlier host of this commit
+		return true, nil
+	}
+	differs, err := w.differs(tx.Before(), ro, row)
+	if differs { // it names no host, since not all who see the rollout may see that
+		ro.Halt, ro.Reason = model.RolloutStopped, differsFromPlan+acceptHint(ro)
+	}
+	return differs, err
+}
+
+func acceptHint(ro *model.RolloutRow) string {
+	return "review muster rollout resume " + ro.ID + " --dry-run, and accept that plan with --plan"
+}
+
+// CheckPlan returns an *orchestrate.InUseError with Conflict if hosts of a rollout differ from its plan, so that it would stop at them.
+func (w World) CheckPlan(ctx context.Context, view *state.View, ro *model.RolloutRow) error {
+	var hosts []*model.HostRow
+	for _, row := range load(view, ro).rows {
+		differs, err := w.differs(view, ro, row)
+		if err = cmp.Or(err, ctx.Err()); err != nil {
+			return err
+		}
+		if h, ok := state.Get[model.HostRow](view, row.HostID); ok && differs {
+			hosts = append(hosts, h)
+		}
+	}
+	if len(hosts) == 0 {
+		return nil
+	}
+	slices.SortFunc(hosts, func(a, b *model.HostRow) int { return cmp.Compare(a.Name, b.Name) })
+	return &orchestrate.InUseError{Hosts: hosts, Refused: model.Errorf(model.Conflict,
+		"hosts would get something other than the plan of this rollout has shown: %s", acceptHint(ro))}
+}
+
+// PreviewRest carries an action out in a dry run, like Start, on the hosts that await their turn and for which may returns true.
+func (w World) PreviewRest(tx *state.Tx, ro model.RolloutRow, may func(*model.HostRow) bool) (model.Plan, error) {
+	ids, err := awaitingTurn(tx.Before(), &ro)
+	var hosts []*model.HostRow
+	for _, id := range ids {
+		if h, ok := state.Get[model.HostRow](tx.Before(), id); ok && may(h) {
+			hosts = append(hosts, h)
+		}
+	}
+	slices.SortFunc(hosts, func(a, b *model.HostRow) int { return cmp.Compare(a.Name, b.Name) })
+	return w.preview(tx, &ro, hosts), err
+}
