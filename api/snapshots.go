@@ -24,7 +24,7 @@ type Snapshots interface {
 // Timeouts of snapshot streams.
 const (
 	snapshotIdle  = 30 * time.Second // without data, until the connection is closed
-	restoreWithin = 10 * time.Minute // for replacing the state after the upload
+	restoreWithin = 2 * time.Hour    // for the upload and for replacing the state, which may have many gigabytes
 )
 
 func snapshotEndpoints() map[string]endpoint {

@@ -246,7 +246,7 @@ func Forget(dir string) error {
 }
 
 func forget(dir string) error {
-	for _, name := range []string{"raft", "node.json", "pki"} {
+	for _, name := range []string{"raft", storeDir, restoreDir, "node.json", "pki"} {
 		if err := os.RemoveAll(filepath.Join(dir, name)); err != nil {
 			return fmt.Errorf("emptying the data directory: %w", err)
 		}

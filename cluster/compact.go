@@ -11,10 +11,26 @@ import (
 const (
 	compactCheck  = 500 * time.Millisecond // interval at which the log's growth is checked
 	trailingLeast = 256                    // minimum of entries that stay in the log, for followers that are slightly behind
+	sendingFactor = 4                      // multiplies SnapshotBytes while a follower gets a snapshot, since it needs the entries after it
 )
 
-// compact takes a snapshot whenever the log has grown by Timing.SnapshotBytes, until ctx ends. Raft itself
-// counts entries, but entries have between a hundred bytes and 768 KiB.
+// snapshotDue reports whether to take a snapshot, given the growth of the log since the last one. Raft itself counts
+// entries, but entries have between a hundred bytes and 768 KiB.
+func (n *Node) snapshotDue(grown int64) bool {
+	if n.disk.Snapshots.NewestIsStream() { // a start would have to write all rows again
+		return true
+	}
+	if n.transfers.running.Load() > 0 {
+		return uint64(grown)/sendingFactor >= n.cfg.Timing.SnapshotBytes
+	}
+	_, written := n.disk.Snapshots.Newest()
+	if n.disk.Disk.Low() && !written.IsZero() && time.Since(written) > n.cfg.Timing.Collect/6 { // old snapshots keep the files of deleted rows
+		return true
+	}
+	return uint64(grown) >= n.cfg.Timing.SnapshotBytes
+}
+
+// compact takes snapshots when they are due, until ctx ends.
 func (n *Node) compact(ctx context.Context) {
 	tick := time.NewTicker(compactCheck)
 	defer tick.Stop()
@@ -28,7 +44,7 @@ func (n *Node) compact(ctx context.Context) {
 		case <-tick.C:
 		}
 		bytes, entries := n.disk.Growth()
-		if uint64(bytes) < n.cfg.Timing.SnapshotBytes {
+		if !n.snapshotDue(bytes) {
 			continue
 		}
 		n.keepTrailing(bytes, entries)

@@ -95,6 +95,7 @@ type Timing struct {
 	Attempt       time.Duration // timeout of one request to another node; 1 s
 	Reconcile     time.Duration // interval of the leader's checks of the members; 5 s
 	SnapshotBytes uint64        // growth of the log after which a snapshot is taken; 128 MiB
+	BufferBytes   int           // size of the rows that are written to the disk at once; a quarter of SnapshotBytes, at most 32 MiB
 	TrailingLogs  uint64        // entries kept after a snapshot; 10240
 	QueueBytes    int           // size of queued commits beyond which callers get an error with RetryAfter; 16 MiB
 	SlowWrite     time.Duration // a slower write to the log makes the leader transfer its leadership; 3 s
@@ -170,6 +171,7 @@ func (t Timing) withDefaults() Timing {
 	setDefault(&t.Attempt, time.Second)
 	setDefault(&t.Reconcile, 5*time.Second)
 	setDefault(&t.SnapshotBytes, 128<<20)
+	setDefault(&t.BufferBytes, int(min(t.SnapshotBytes/4, 32<<20)))
 	setDefault(&t.TrailingLogs, 10240)
 	setDefault(&t.SlowWrite, 3*time.Second)
 	setDefault(&t.DiskCheck, time.Second)

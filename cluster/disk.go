@@ -3,6 +3,12 @@ package cluster
 import (
 	"context"
 	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/muster-hq/muster/cluster/gossip"
+	"github.com/muster-hq/muster/cluster/storage"
+	"github.com/muster-hq/muster/fsm/model"
 )
 
 // diskChecker returns a function that checks the disk and transfers the leadership if there is a problem, since
@@ -10,13 +16,8 @@ import (
 func (n *Node) diskChecker() func(context.Context) {
 	w, logged := n.disk.Disk, ""
 	return func(ctx context.Context) {
-		if free, total, err := n.cfg.Disk.Space(n.cfg.DataDir); err != nil {
-			n.log.Debug("the free space of the data directory is not known", "error", err)
-		} else if full, changed := w.Check(free, total); full != "" && changed {
-			n.log.Error("make room: "+full, "data", n.cfg.DataDir)
-		} else if changed {
-			n.log.Info("the disk has enough space again", "data", n.cfg.DataDir)
-		}
+		n.checkSpace()
+		n.store.RefuseGrowth(n.noRoom())
 		problem := w.Problem()
 		if problem == "" {
 			logged = ""
@@ -30,6 +31,48 @@ func (n *Node) diskChecker() func(context.Context) {
 			n.log.Warn("leadership could not be transferred, although "+problem, "error", err)
 		}
 	}
+}
+
+// checkSpace measures the free space, and logs when it becomes too small or is large enough again.
+func (n *Node) checkSpace() {
+	free, total, err := n.cfg.Disk.Space(n.cfg.DataDir)
+	if err != nil {
+		n.log.Debug("the free space of the data directory is not known", "error", err)
+		return
+	}
+	if full, changed := n.disk.Disk.Check(free, total); full != "" && changed {
+		n.log.Error("make room: "+full, "data", n.cfg.DataDir)
+	} else if changed {
+		n.log.Info("the disk has enough space again", "data", n.cfg.DataDir)
+	}
+	low := free < storage.Needed(n.disk.Snapshots.NewestBytes(), total)
+	if changed := n.disk.Disk.SetLow(low); changed && low {
+		n.log.Error(n.lowDiskWarning(), "data", n.cfg.DataDir)
+	} else if changed {
+		n.log.Info("the disk has room for new data again", "data", n.cfg.DataDir)
+	}
+}
+
+func (n *Node) lowDiskWarning() string {
+	free, total, _ := n.cfg.Disk.Space(n.cfg.DataDir) // checkSpace reports an error
+	return fmt.Sprintf("the cluster refuses new data, since this node's disk has %d MiB free and needs %d MiB: make room, or enlarge it",
+		free>>20, storage.Needed(n.disk.Snapshots.NewestBytes(), total)>>20)
+}
+
+// noRoom returns the error for writes that add data if the disk of a running member is low, since each member stores
+// everything. Otherwise it returns nil.
+func (n *Node) noRoom() error {
+	low := n.disk.Disk.Low()
+	for _, m := range n.Members() {
+		if m.LowOnDisk && m.Name != n.cfg.Name {
+			low = low || n.gossip == nil || slices.ContainsFunc(n.gossip.Members(), func(g gossip.Member) bool { return g.Name == m.Name })
+		}
+	}
+	if !low {
+		return nil
+	}
+	return model.Errorf(model.Forbidden, "a node's disk is nearly full, so nothing can be added now, but deleting works: "+
+		"ask an administrator of the site to make room; `muster cluster status` names the node")
 }
 
 var errNoBetterDisk = errors.New("no other voter with a working disk answers")

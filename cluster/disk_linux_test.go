@@ -170,7 +170,7 @@ func testTornSnapshot(t *testing.T, store string) {
 		}
 	}
 	tear := func() (torn int) {
-		files, err := filepath.Glob(filepath.Join(c.DataDir(0), "raft", "snapshots", "*", "state.bin"))
+		files, err := filepath.Glob(filepath.Join(c.DataDir(0), "raft", "snapshots", "*", "checkpoint", "rows"))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -22,6 +22,7 @@ type DataDir struct {
 	snapshots *storage.Snapshots
 	logs      raft.LogStore // a copy
 	remove    func() error  // deletes it
+	stores    []*state.Store
 }
 
 // OpenDataDir opens the directory of a stopped node. It fails while a server uses the directory.
@@ -39,8 +40,13 @@ func OpenDataDir(dir string, given []state.TableDef) (*DataDir, error) {
 	return f, err
 }
 
-// Close deletes the copy of the log.
-func (f *DataDir) Close() error { return f.remove() }
+// Close deletes the copy of the log. Views that State has returned cannot be read afterwards.
+func (f *DataDir) Close() (err error) {
+	for _, s := range f.stores {
+		err = errors.Join(err, s.Close())
+	}
+	return errors.Join(err, f.remove())
+}
 
 // LogLine describes one entry of the log. It contains the sizes of values, not the values.
 type LogLine struct {
@@ -179,11 +185,12 @@ func commitLine(c *state.Commit) CommitLine {
 // State rebuilds the node's state from its newest intact snapshot and the log after it, up to the first damaged
 // entry. Notes list what was skipped. The last entries may never have been committed.
 func (f *DataDir) State() (view *state.View, notes []string, err error) {
-	var stopped error
+	var stopped error // set by the goroutine that reads, since a store without a directory does nothing in the background
 	machine, store, err := newMachine(f.given, state.Options{}, slog.New(slog.DiscardHandler), func(err error) { stopped = err })
 	if err != nil {
 		return nil, nil, err
 	}
+	f.stores = append(f.stores, store)
 	metas, err := f.snapshots.List()
 	if err != nil {
 		notes = append(notes, err.Error())
@@ -192,7 +199,7 @@ func (f *DataDir) State() (view *state.View, notes []string, err error) {
 	for _, m := range metas {
 		_, r, err := f.snapshots.Open(m.ID)
 		if err == nil {
-			err = errors.Join(store.Restore(r), r.Close())
+			err = machine.Restore(r)
 		}
 		if err == nil {
 			next = m.Index + 1

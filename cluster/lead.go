@@ -245,7 +245,7 @@ func (n *Node) runDuties(ctx context.Context, lead *Lead) {
 
 func (n *Node) runDuty(ctx context.Context, lead *Lead, d NamedDuty) {
 	for ctx.Err() == nil {
-		err := d.Run(ctx, lead)
+		err := d.runOnce(ctx, lead)
 		if err == nil || ctx.Err() != nil {
 			return
 		}
@@ -259,6 +259,19 @@ func (n *Node) runDuty(ctx context.Context, lead *Lead, d NamedDuty) {
 		case <-time.After(time.Second):
 		}
 	}
+}
+
+// runOnce runs a duty. A row that cannot be read is an error, so that a damaged node stops in order.
+func (d NamedDuty) runOnce(ctx context.Context, lead *Lead) (err error) {
+	defer func() {
+		if p := recover(); p != nil {
+			var ok bool
+			if err, ok = state.Unreadable(p); !ok {
+				panic(p)
+			}
+		}
+	}()
+	return d.Run(ctx, lead)
 }
 
 // TransferLeadership makes the voter with that name the leader, or any other voter if to is "". It works on any

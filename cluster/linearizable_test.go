@@ -266,6 +266,7 @@ func testRound(t *testing.T, r *rand.Rand, store string) {
 	c := clustertest.New(t, 3, clustertest.Together(), clustertest.WithStore(store), clustertest.WithConfig(func(_ int, cfg *cluster.Config) {
 		cfg.Timing.Heartbeat, cfg.Timing.LeaderLease, cfg.Timing.Multiplier = 0, 0, 1 // many elections
 		cfg.Timing.SnapshotBytes, cfg.Timing.TrailingLogs = 64<<10, 64
+		cfg.Timing.BufferBytes = 8 << 10 // so that most rows are on disk
 	}))
 	for i := range 3 {
 		c.MoveClock(i, time.Duration(r.IntN(1200)-600)*time.Second)
@@ -309,6 +310,9 @@ func testRound(t *testing.T, r *rand.Rand, store string) {
 	reads, least := acknowledged()
 	t.Logf("%d histories, %d reads, %d writes, at least %d of a kind, %d of unknown outcome, %d known by their key, %d terms, %d sends lost, %d writes to disk late",
 		len(l.all), reads, l.writes(), least, l.unknown.Load(), l.retried.Load(), len(terms), c.DroppedMessages(), c.SlowWrites())
+	if c.Leader().Store().DiskBytes() == 0 {
+		t.Error("no rows are on disk")
+	}
 	if c.DroppedMessages() < 20 || c.SlowWrites() < 5 || len(terms) < 4 || len(l.all) < 10 {
 		t.Error("too few faults or operations, so nothing was tested")
 	}

@@ -110,8 +110,15 @@ func (l *load) read(id, node int, h *history) {
 		return
 	}
 	l.checkTime(before, v.Now())
+	var saw observation
+	if err := tryRead(func() { saw = l.injector.read(v, h.object) }); err != nil {
+		if l.c.Node(node) == n { // otherwise it was killed meanwhile
+			l.t.Errorf("a read on %s: %v", n.Name(), err)
+		}
+		return
+	}
 	l.acknowledged[opRead].Add(1)
-	h.add(id, operation{kind: opRead}, l.injector.read(v, h.object), call)
+	h.add(id, operation{kind: opRead}, saw, call)
 }
 
 // checkTime records the leader's time in a response and compares it with what clients had seen before the

@@ -10,6 +10,7 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -24,7 +25,6 @@ import (
 	"github.com/muster-hq/muster/cluster/pki"
 	"github.com/muster-hq/muster/cluster/storage"
 	"github.com/muster-hq/muster/cluster/transport"
-	"github.com/muster-hq/muster/fsm"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -42,6 +42,7 @@ type Node struct {
 	lock      io.Closer        // of the data directory
 	disk      *storage.Storage // nil until it is open
 	store     *state.Store
+	transfers transfers
 	raft      *raft.Raft
 	mux       *transport.Mux
 	transport *transport.RaftTransport
@@ -100,7 +101,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 		return nil, err
 	}
 	if err := n.open(ctx); err != nil {
-		return nil, errors.Join(err, n.release())
+		return nil, errors.Join(err, n.release(func() {}))
 	}
 	return n, nil
 }
@@ -243,21 +244,6 @@ func (n *Node) startGossip(boot *identity) error {
 	return nil
 }
 
-// newMachine returns an empty state with the given tables and the cluster's own, and the state machine that
-// applies the log to it. fatal is called when an entry cannot be applied.
-func newMachine(given []state.TableDef, o state.Options, log *slog.Logger, fatal func(error)) (*fsm.FSM, *state.Store, error) {
-	all, err := tables(given)
-	if err != nil {
-		return nil, nil, err
-	}
-	o.Tables = all
-	store, err := state.NewStore(o)
-	if err != nil {
-		return nil, nil, fmt.Errorf("creating the state: %w", err)
-	}
-	return fsm.New(fsm.Options{Store: store, Log: log, Fatal: fatal}), store, nil
-}
-
 // openStorage opens the raft log and the snapshots of a node. failed is called when the node must stop. Run it
 // within storage.Guard.
 func openStorage(cfg Config, log hclog.Logger, failed func(error)) (*storage.Storage, error) {
@@ -272,15 +258,18 @@ func openStorage(cfg Config, log hclog.Logger, failed func(error)) (*storage.Sto
 }
 
 func (n *Node) startRaft() error {
-	if err := storage.Remove(n.restoreFile()); err != nil { // left by an interrupted restore
-		return err
+	if err := os.RemoveAll(filepath.Join(n.cfg.DataDir, restoreDir)); err != nil {
+		return fmt.Errorf("deleting the files of an interrupted restore: %w", err)
 	}
-	o := state.Options{Version: n.cfg.Version, MaxSchema: uint32(n.cfg.Schema), Keys: n.keys.ring}
-	machine, store, err := newMachine(n.cfg.Tables, o, n.log, n.fail)
+	o := state.Options{
+		Version: n.cfg.Version, MaxSchema: uint32(n.cfg.Schema), Keys: n.keys.ring, Dir: filepath.Join(n.cfg.DataDir, storeDir), BufferBytes: n.cfg.Timing.BufferBytes,
+	}
+	inner, store, err := newMachine(n.cfg.Tables, o, n.log, n.stateFailed)
 	if err != nil {
 		return err
 	}
 	n.store = store
+	machine := &machine{FSM: inner}
 	hlog := raftLogger(n.log)
 	err = storage.Guard(n.cfg.DataDir, func() error {
 		n.disk, err = openStorage(n.cfg, hlog, n.diskFailed)
@@ -294,10 +283,11 @@ func (n *Node) startRaft() error {
 	rc.NotifyCh = n.leaderCh
 	n.transport = transport.NewRaft(n.mux, transport.RaftOptions{
 		Advertise: n.self.Cluster, Done: n.done, Log: hlog, Locate: n.locate, Stalled: n.stalled, WaitForEntry: n.disk.WaitBeyond,
+		StreamCheckpoint: n.streamCheckpoint,
 	})
 	err = storage.Guard(n.cfg.DataDir, func() error {
 		if n.raft, err = raft.NewRaft(rc, machine, n.disk.Cached, n.disk, n.disk.Snapshots, n.transport); err != nil {
-			return fmt.Errorf("the log or the snapshots in %s cannot be read (%s): %w", n.cfg.DataDir, storage.RepairAdvice, err)
+			return fmt.Errorf("the log or the snapshots in %s cannot be read (%s): %w", n.cfg.DataDir, storage.RepairAdvice, errors.Join(err, machine.refused))
 		}
 		return nil
 	})
@@ -309,6 +299,7 @@ func (n *Node) startRaft() error {
 		return fmt.Errorf("starting raft: %w", err)
 	}
 	n.disk.Started()
+	machine.running.Store(true)
 	n.transport.SetIsLeader(func(term uint64) bool { return n.raft.State() == raft.Leader && n.raft.CurrentTerm() == term })
 	return nil
 }
@@ -352,28 +343,34 @@ func (n *Node) HandOver(ctx context.Context) error {
 
 // Shutdown transfers the leadership if that succeeds within ctx, stops the node and its duties, and closes its
 // files.
-func (n *Node) Shutdown(ctx context.Context) error {
+func (n *Node) Shutdown(ctx context.Context) error { return n.ShutdownWith(ctx, func() {}) }
+
+// ShutdownWith is like Shutdown, but calls stopReaders before it closes the files. Views cannot read rows on disk afterwards.
+func (n *Node) ShutdownWith(ctx context.Context, stopReaders func()) error {
 	if err := n.HandOver(ctx); err != nil {
 		n.log.Warn("leadership was not handed over before stopping", "error", err)
 	}
 	if n.gossip != nil {
 		_ = n.gossip.Close(500 * time.Millisecond)
 	}
-	return n.Abort()
+	n.once.Do(func() { close(n.done) })
+	return n.release(stopReaders)
 }
 
 // Abort stops the node without transferring its leadership, as a crash would.
 func (n *Node) Abort() error {
 	n.once.Do(func() { close(n.done) })
-	return n.release()
+	return n.release(func() {})
 }
 
-func (n *Node) release() (err error) {
-	n.releaseOnce.Do(func() { err = n.stopAll() })
+func (n *Node) release(stopReaders func()) (err error) {
+	stopReaders = sync.OnceFunc(stopReaders)
+	n.releaseOnce.Do(func() { err = n.stopAll(stopReaders) })
+	stopReaders() // if the node was released before
 	return err
 }
 
-func (n *Node) stopAll() error {
+func (n *Node) stopAll(stopReaders func()) error {
 	var errs []error
 	if n.stop != nil {
 		n.stop()
@@ -393,8 +390,12 @@ func (n *Node) stopAll() error {
 	if n.gossip != nil {
 		_ = n.gossip.Close(0)
 	}
+	stopReaders()
 	if n.disk != nil {
 		errs = append(errs, n.disk.Close())
+	}
+	if n.store != nil {
+		errs = append(errs, n.store.Close())
 	}
 	return errors.Join(append(errs, n.lock.Close())...)
 }

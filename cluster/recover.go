@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -65,15 +66,17 @@ func recoverDataDir(ctx context.Context, cfg Config) (_ *Recovered, err error) {
 	}
 	quiet := hclog.NewNullLogger()
 	r := &recovery{name: cfg.Name, addr: cfg.ClusterAdvertise, now: cfg.Now(), keys: boot.keys}
-	broken := func(err error) { r.broken = err }
+	broken := func(err error) { r.broken.CompareAndSwap(nil, &err) }
 	disk, err := openStorage(cfg, quiet, broken)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, disk.Close()) }()
-	if r.FSM, r.store, err = newMachine(cfg.Tables, state.Options{Version: cfg.Version}, slog.New(slog.DiscardHandler), broken); err != nil {
+	o := state.Options{Version: cfg.Version, Dir: filepath.Join(cfg.DataDir, storeDir), BufferBytes: cfg.Timing.BufferBytes}
+	if r.FSM, r.store, err = newMachine(cfg.Tables, o, slog.New(slog.DiscardHandler), broken); err != nil {
 		return nil, err
 	}
+	defer func() { err = errors.Join(err, r.store.Close()) }()
 	addr, err := r.address(disk, boot)
 	if err != nil {
 		return nil, err
@@ -102,8 +105,8 @@ type recovery struct {
 	addr    string
 	now     time.Time
 	keys    *keyStore
-	broken  error // why the log cannot be read or applied
-	refused error // why the recovery cannot continue although nothing is damaged
+	broken  atomic.Pointer[error] // why the log cannot be read or applied
+	refused error                 // why the recovery cannot continue although nothing is damaged
 	out     Recovered
 }
 
@@ -160,8 +163,8 @@ func configuredAddress(logs raft.LogStore, name string) (string, error) {
 
 // Snapshot returns the state in the next epoch, with this node as the only member.
 func (r *recovery) Snapshot() (raft.FSMSnapshot, error) {
-	if r.broken != nil {
-		return nil, r.broken
+	if err := r.broken.Load(); err != nil {
+		return nil, *err
 	}
 	view := r.store.View()
 	if view.Epoch() == 0 {

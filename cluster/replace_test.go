@@ -2,7 +2,6 @@ package cluster_test
 
 import (
 	"fmt"
-	"os"
 	"path/filepath"
 	"sync"
 	"sync/atomic"
@@ -46,22 +45,11 @@ func testLaggingFollowerGetsSnapshotUnderLoad(t *testing.T, store string) {
 	const late = 2
 	c := clustertest.New(t, 3, clustertest.WithStore(store), clustertest.WithConfig(func(i int, cfg *cluster.Config) {
 		cfg.Timing.TrailingLogs, cfg.Timing.SnapshotBytes = 8, 16<<10
-		if i == late { // it takes no snapshots itself, so its snapshots were sent to it
+		if i == late { // it takes no snapshot before it was sent one
 			cfg.Timing.SnapshotBytes = 1 << 40
+			cfg.Timing.BufferBytes = 4 << 10
 		}
 	}))
-	received := func() int {
-		files, err := filepath.Glob(filepath.Join(c.DataDir(late), "raft", "snapshots", "*", "state.bin"))
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, f := range files {
-			if err := os.RemoveAll(filepath.Dir(f)); err != nil { // raft keeps two
-				t.Fatal(err)
-			}
-		}
-		return len(files)
-	}
 	if c.LeaderIndex() == late {
 		if err := c.Leader().TransferLeadership(t.Context(), c.Node(0).Name()); err != nil {
 			t.Fatal(err)
@@ -97,7 +85,7 @@ func testLaggingFollowerGetsSnapshotUnderLoad(t *testing.T, store string) {
 		if got := count(v, "w0-100"); got != 100 {
 			t.Errorf("a write from before reads %d", got)
 		}
-		if !cut && received() == 0 {
+		if !cut && newestSnapshot(t, c.DataDir(late)) == 0 {
 			t.Fatal("it was not sent a snapshot: this proves nothing")
 		}
 	}

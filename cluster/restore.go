@@ -1,22 +1,26 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/hashicorp/raft"
 
+	"github.com/muster-hq/muster/cluster/storage"
 	"github.com/muster-hq/muster/fsm"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/seal"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/fsm/state/disk"
 )
 
 // SaveSnapshot writes a snapshot to w that contains every write that any node acknowledged before the call. It
@@ -77,6 +81,7 @@ func clusterRows() func(table, key string) bool {
 type restoreRequest struct {
 	ctx    context.Context
 	backup *state.Store
+	read   func()        // called when backup is no longer needed; may be nil
 	keys   *seal.Keyring // for reading the backup; nil: this cluster's keys
 	done   chan error    // buffered
 
@@ -100,11 +105,30 @@ func (n *Node) RestoreSnapshot(ctx context.Context, r io.Reader) error {
 // the snapshot cannot be restored, Unavailable if nothing was changed, and Unknown if the restore may have
 // happened or may still happen. In the last case this node may stop; see Done.
 func (n *Node) RestoreSealed(ctx context.Context, r io.Reader, keys *seal.Keyring) error {
-	backup, err := state.NewStore(state.Options{})
+	all, err := tables(n.cfg.Tables)
+	if err != nil {
+		return err
+	}
+	dir := filepath.Join(n.cfg.DataDir, restoreDir, rand.Text())
+	backup, err := state.NewStore(state.Options{Tables: all, Dir: dir, Engine: disk.Pebble{}, BufferBytes: n.cfg.Timing.BufferBytes})
 	if err != nil {
 		return fmt.Errorf("creating a state for the snapshot: %w", err)
 	}
-	if err := backup.Restore(checkedStream{check: ctx.Err, r: r}); err != nil {
+	closeBackup := func() { _ = backup.Close() } // the next start deletes what is left
+	defer closeBackup()
+	var size byteCounter
+	checked := byteCounter(0)
+	var full error
+	check := func() error {
+		if size-checked > 1<<20 {
+			checked, full = size, n.checkOwnRoom()
+		}
+		return cmp.Or(ctx.Err(), full)
+	}
+	if err := backup.Restore(checkedStream{check: check, r: io.TeeReader(r, &size)}); err != nil {
+		if full != nil || errors.Is(err, state.ErrStorage) {
+			return &model.Error{Code: model.Conflict, Err: err, Messages: []string{"the snapshot does not fit on the disk of " + n.cfg.Name + ": make room; nothing was changed"}}
+		}
 		if ctx.Err() != nil || !errors.Is(err, state.ErrDecode) {
 			return &model.Error{Code: model.Unavailable, Err: err, Messages: []string{"the snapshot was not received completely; nothing was changed"}}
 		}
@@ -120,7 +144,10 @@ func (n *Node) RestoreSealed(ctx context.Context, r io.Reader, keys *seal.Keyrin
 	if err := n.checkBackupKeys(backup.View(), keys); err != nil {
 		return err
 	}
-	return n.replaceState(ctx, restoreRequest{backup: backup, keys: keys})
+	if err := n.checkRoomForRestore(ctx, int64(size)); err != nil {
+		return err
+	}
+	return n.replaceState(ctx, restoreRequest{backup: backup, read: closeBackup, keys: keys})
 }
 
 // replaceState makes this node the leader and has watchLeadership run a restore.
@@ -168,6 +195,8 @@ func (n *Node) replaceState(ctx context.Context, request restoreRequest) (err er
 
 // becomeLeader makes this node the leader.
 func (n *Node) becomeLeader(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, n.cfg.Timing.Deadline)
+	defer cancel()
 	for !n.IsLeader() {
 		if !n.isVoter(n.cfg.Name) {
 			return model.Errorf(model.Conflict, "%s has no vote and so cannot lead the restore: ask another node; nothing was done", n.cfg.Name)
@@ -189,16 +218,12 @@ var (
 		"start it again, and check whether the restore took effect")
 )
 
-// restoreFile returns the path of a temporary file for the new state, since raft needs to know its size.
-func (n *Node) restoreFile() string { return filepath.Join(n.cfg.DataDir, "restore.tmp") }
-
 // runRestore performs a restore between two leaderships, while no duty runs and this node serves neither reads
 // nor writes. After an error that wraps errNotDone the caller can retry; after any other error except a
 // *model.Error the outcome is unknown.
 func (n *Node) runRestore(q *restoreRequest) error {
 	n.votersMu.Lock()
 	defer n.votersMu.Unlock()
-	defer func() { _ = os.Remove(n.restoreFile()) }()
 	if q.resetTime { // a commit with the old time would move the time ahead again
 		resume, err := n.commits.pause(q.ctx)
 		if err != nil {
@@ -246,56 +271,76 @@ func (n *Node) restoreOnce(q *restoreRequest) error {
 	if err != nil {
 		return err
 	}
-	file, size, err := writeSnapshot(n.restoreFile(), sn)
-	if err != nil {
-		return &model.Error{Code: model.Unavailable, Err: err, Messages: []string{"the new state could not be written to this node's disk; nothing was changed"}}
+	var size byteCounter
+	if err := sn.Write(checkedStream{check: q.ctx.Err, w: &size}); err != nil {
+		return notWritten(err)
 	}
-	defer func() { _ = file.Close() }()
+	stream := pipe(func(w io.Writer) error {
+		err := sn.Write(w)
+		if err == nil && q.read != nil { // makes room for loading the new state
+			q.read()
+		}
+		return err
+	})
+	defer stream.Close() //nolint:errcheck // read only
 	// Raft accepts no other entries while it reads the state. So if the log still ends where the current state
 	// was read, the new state contains every acknowledged change of the cluster's own rows.
 	var moved error
+	var began atomic.Bool
 	first := sync.OnceFunc(func() {
+		began.Store(true)
 		if n.raft.LastIndex() != f.Index() {
 			moved = errLogGrew
 		}
 	})
-	guarded := checkedStream{check: func() error { first(); return moved }, r: file}
-	meta := &raft.SnapshotMeta{Version: raft.SnapshotVersionMax, Index: sn.Info().Index, Term: term, Size: size}
+	guarded := checkedStream{check: func() error { first(); return moved }, r: stream}
+	meta := &raft.SnapshotMeta{Version: raft.SnapshotVersionMax, Index: sn.Info().Index, Term: term, Size: int64(size)}
 	n.log.Warn("the cluster's state is being replaced by that of a snapshot", "epoch", epoch, "backup_index", backup.AppliedIndex(), "backup_time", backup.Now(),
 		"reset_time", q.resetTime)
 	err = n.waitForRaft(func() error { return n.raft.Restore(meta, guarded, 0) })
-	switch {
+	err = cmp.Or(n.Err(), err) // see machine.Restore
+	switch stored, _ := n.disk.Snapshots.Newest(); {
 	case err == nil:
 		n.log.Warn("the cluster's state was replaced by that of a snapshot", "epoch", epoch)
 		return nil
 	case moved != nil:
 		return moved
-	case n.store.Epoch() != epoch:
+	case !began.Load():
 		return fmt.Errorf("%w: %w", errNotDone, err)
+	case stored <= f.Index():
+		return notWritten(err)
 	}
 	n.log.Error("this node stops", "error", errRestoreUnknown, "cause", err)
 	n.fail(fmt.Errorf("%w (%w)", errRestoreUnknown, err))
 	return fmt.Errorf("%w: %w: %w", errUnknown, errRestoreUnknown, err)
 }
 
-// writeSnapshot writes a snapshot to a file and rewinds it.
-func writeSnapshot(path string, sn *state.Snapshot) (*os.File, int64, error) {
-	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
-		return nil, 0, fmt.Errorf("writing the new state: %w", err)
+func notWritten(err error) error {
+	return &model.Error{Code: model.Unavailable, Err: err, Messages: []string{"the new state could not be written to this node's disk; nothing was changed"}}
+}
+
+// checkOwnRoom returns an error if this node's disk is nearly full.
+func (n *Node) checkOwnRoom() error {
+	if free, total, err := n.cfg.Disk.Space(n.cfg.DataDir); err == nil && storage.NearlyFull(free-int64(n.cfg.Timing.BufferBytes), total) {
+		return errors.New("the disk is nearly full")
 	}
-	size, err := int64(0), sn.Write(f)
-	if err == nil {
-		size, err = f.Seek(0, io.SeekCurrent)
-	}
-	if err == nil {
-		_, err = f.Seek(0, io.SeekStart)
-	}
-	if err != nil {
-		_ = f.Close()
-		return nil, 0, fmt.Errorf("writing the new state: %w", err)
-	}
-	return f, size, nil
+	return nil
+}
+
+// checkRoomForRestore returns an error if a member that answers cannot store a snapshot of that size and load it. This
+// node has loaded it once, and deletes those files before it loads it again.
+func (n *Node) checkRoomForRestore(ctx context.Context, size int64) (err error) {
+	n.fetchInfos(ctx, n.Members(), func(m *Member, in info, silent error) {
+		need := 2 * size
+		if m.Name == n.cfg.Name {
+			need = size
+		}
+		if silent == nil && in.DiskTotal > 0 && storage.NearlyFull(in.DiskFree-need, in.DiskTotal) {
+			err = model.Errorf(model.Conflict, "the restore would fill the disk of %s, which has %d MiB free, with %d MiB: make room; nothing was changed",
+				m.Name, in.DiskFree>>20, need>>20)
+		}
+	})
+	return err
 }
 
 // epochChecker returns a function that asks the leader for its epoch at the start and whenever this node's

@@ -41,6 +41,7 @@ type Member struct {
 	Version     string    `json:"version,omitempty"`
 	Schema      int       `json:"schema"` // the highest that it supports
 	Joined      time.Time `json:"joined"`
+	LowOnDisk   bool      `json:"lowOnDisk,omitempty"` // its disk has less free space than storage.Needed
 }
 
 const allMembers = "all"

@@ -58,7 +58,7 @@ func (n *Node) info() info {
 	in := info{
 		Member: Member{
 			Name: n.cfg.Name, Instance: n.instance, ClusterAddr: n.self.Cluster, APIAddr: n.cfg.APIAddr, GossipAddr: n.self.Gossip,
-			Version: n.cfg.Version, Schema: n.cfg.Schema,
+			Version: n.cfg.Version, Schema: n.cfg.Schema, LowOnDisk: n.disk.Disk.Low(),
 		},
 		Applied: n.store.AppliedIndex(), Term: n.raft.CurrentTerm(), Leader: n.leaderName(), ContactMs: -1, LastIndex: n.raft.LastIndex(),
 		LogStore: n.cfg.RaftStore, CertExpires: n.id.Identity().Expires(), Disk: n.disk.Disk.Problem(),
@@ -104,6 +104,9 @@ func (n *Node) Warnings() (all []string) {
 	}
 	if w := n.authorities.problem.Load(); w != nil {
 		all = append(all, *w)
+	}
+	if n.disk.Disk.Low() {
+		all = append(all, n.lowDiskWarning())
 	}
 	if n.cfg.Warnings != nil {
 		all = append(all, n.cfg.Warnings()...)

@@ -131,7 +131,7 @@ func (d *Dispatcher) followFacts(ctx context.Context, orgID string, answers []in
 // recordAnswers commits responses. If they do not fit one commit, or one is invalid, it commits each half.
 func (d *Dispatcher) recordAnswers(ctx context.Context, orgID string, answers []inventory.Answer) {
 	view := d.cfg.Store.Local()
-	room := int64(orchestrate.QuotaOf(view, orgID).Bytes) - state.StoredBytes(view, orgID)
+	room := orchestrate.Room(view, orgID)
 	err := d.cfg.Store.Update(ctx, func(tx *state.Tx) error { return inventory.Record(tx, orgID, answers, d.cfg.Documents, room) })
 	switch {
 	case err == nil:

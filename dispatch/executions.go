@@ -110,7 +110,7 @@ func (d *Dispatcher) runReports(ctx context.Context) error {
 // recordReports commits reports, and then answers the claims among them. If the commit is refused, it commits each half.
 func (d *Dispatcher) recordReports(ctx context.Context, orgID string, reports []report) {
 	view := d.cfg.Store.Local()
-	room := int64(orchestrate.QuotaOf(view, orgID).Bytes) - state.StoredBytes(view, orgID)
+	room := orchestrate.Room(view, orgID)
 	granted := make([]*model.ExecutionRow, len(reports))
 	err := d.cfg.Store.Update(ctx, func(tx *state.Tx) (err error) {
 		var outcomes []agents.ExecutionOutcome

@@ -124,16 +124,37 @@ func (f *FSM) Snapshot() (raft.FSMSnapshot, error) {
 	return NewSnapshot(f.st.Snapshot()), nil
 }
 
-// Restore replaces the state by that of a snapshot. If the snapshot is damaged, it returns an error and changes
-// nothing, so that raft can try an older one at a start. If this node does not know the snapshot's schema, the FSM
-// stops, as an older snapshot would not help.
+// Checkpoint is like Snapshot, but for a sink with the method CheckpointDir, in which it creates a checkpoint.
+func (f *FSM) Checkpoint() (raft.FSMSnapshot, error) {
+	if f.stopped != nil {
+		return nil, f.stopped
+	}
+	return checkpoint{f.st.Checkpoint()}, nil
+}
+
+// checkpointHolder is a sink or a reader of raft that has a checkpoint in place of a stream.
+type checkpointHolder interface{ CheckpointDir() string }
+
+// Restore replaces the state by that of a snapshot, or of a checkpoint if r has the method CheckpointDir. If the
+// snapshot is damaged, it returns an error and changes nothing, so that raft can try an older one at a start.
+// If this node does not know the snapshot's schema, or cannot write its rows, the FSM stops, as an older snapshot would
+// not help.
 func (f *FSM) Restore(r io.ReadCloser) error {
 	if f.stopped != nil {
 		return errors.Join(f.stopped, r.Close())
 	}
-	err := f.st.Restore(r)
+	var err error
+	inner := r
+	if w, ok := r.(raft.ReadCloserWrapper); ok {
+		inner = w.WrappedReadCloser()
+	}
+	if c, ok := inner.(checkpointHolder); ok {
+		err = f.st.Load(c.CheckpointDir())
+	} else {
+		err = f.st.Restore(r)
+	}
 	var newer *state.SchemaError
-	if errors.As(err, &newer) {
+	if errors.As(err, &newer) || errors.Is(err, state.ErrStorage) {
 		f.halt(err)
 	}
 	return errors.Join(err, r.Close())
@@ -157,3 +178,16 @@ func (s *snapshot) Persist(sink raft.SnapshotSink) error {
 
 // Release implements raft.FSMSnapshot.
 func (s *snapshot) Release() {}
+
+type checkpoint struct{ *state.Checkpoint }
+
+// Persist saves the checkpoint in the directory of raft's sink.
+func (c checkpoint) Persist(sink raft.SnapshotSink) error {
+	if err := c.Save(sink.(checkpointHolder).CheckpointDir()); err != nil {
+		return errors.Join(err, sink.Cancel())
+	}
+	if err := sink.Close(); err != nil {
+		return fmt.Errorf("close snapshot: %w", err)
+	}
+	return nil
+}

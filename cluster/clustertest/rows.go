@@ -9,10 +9,10 @@ import (
 // Tables returns the tables of the types below, which every test cluster has.
 func Tables() []state.TableDef {
 	return []state.TableDef{
-		state.Define[Counter](state.TableOptions[Counter]{}),
-		state.Define[Element](state.TableOptions[Element]{}),
-		state.Define[OperationResult](state.TableOptions[OperationResult]{}),
-		state.Define[LargeRow](state.TableOptions[LargeRow]{}),
+		state.Define[Counter](state.TableOptions[Counter]{OnDisk: true}),
+		state.Define[Element](state.TableOptions[Element]{OnDisk: true}),
+		state.Define[OperationResult](state.TableOptions[OperationResult]{OnDisk: true}),
+		state.Define[LargeRow](state.TableOptions[LargeRow]{OnDisk: true}),
 	}
 }
 

@@ -18,6 +18,7 @@ type DiskMonitor struct {
 	writing  atomic.Int64              // start of the current write, since begin; 0: none
 	lastSlow atomic.Pointer[slowWrite] // the last slow one
 	full     atomic.Pointer[string]    // why the disk is nearly full; nil if it is not
+	low      atomic.Bool               // see Low
 }
 
 type slowWrite struct {
@@ -78,6 +79,16 @@ func (w *DiskMonitor) Problem() string {
 
 // NearlyFull reports whether less than 64 MiB of a disk are free, or less than 2 % of a small one.
 func NearlyFull(free, total int64) bool { return free < min(64<<20, total/50) }
+
+// Needed returns how many bytes must stay free on a disk that holds a state of that size. Receiving or restoring a
+// snapshot writes the state twice beside the old one, and a compaction at most once. The rest is for the log.
+func Needed(state, total int64) int64 { return 2*state + min(1<<30, total/10) }
+
+// Low reports whether the disk had less than the needed space at the last SetLow.
+func (w *DiskMonitor) Low() bool { return w.low.Load() }
+
+// SetLow sets the result of Low, and reports whether it has changed.
+func (w *DiskMonitor) SetLow(low bool) (changed bool) { return w.low.Swap(low) != low }
 
 // Check updates the free space. It returns why the disk is nearly full, or "", and whether that has changed.
 func (w *DiskMonitor) Check(free, total int64) (full string, changed bool) {

@@ -145,6 +145,9 @@ func Open(o Options) (*Storage, error) {
 	if l.mark, err = openEndMark(filepath.Join(o.Dir, "last")); err == nil {
 		err = l.check()
 	}
+	if snapshots.lastIndex = store.LastIndex; err == nil {
+		err = l.deleteReplaced()
+	}
 	if err == nil {
 		s.Cached, err = raft.NewLogCache(cachedEntries, l)
 	}
@@ -170,6 +173,20 @@ func (l *Log) check() error {
 		}
 	}
 	return l.loadVotes(e.Term)
+}
+
+// deleteReplaced empties a log that ends before the newest snapshot, if the store allows no gaps. Raft does that only
+// after it has loaded a received snapshot, so a node that stopped meanwhile could never store another entry.
+func (l *Log) deleteReplaced() error {
+	first, err1 := l.store.FirstIndex()
+	last, err2 := l.store.LastIndex()
+	if err := errors.Join(err1, err2); err != nil {
+		return fmt.Errorf("reading the raft log: %w", err)
+	}
+	if p := l.newestSnapshot.Load(); p == nil || last == 0 || last >= p.index || !l.IsMonotonic() {
+		return nil
+	}
+	return l.DeleteRange(first, last)
 }
 
 // Started must be called before raft uses the log. From then on, goroutines of raft end where raft would panic

@@ -22,6 +22,8 @@ var ErrRestoreNotCommitted = errors.New("this node holds a restored state that t
 type position struct {
 	index, term uint64
 	written     time.Time
+	bytes       int64
+	stream      bool // it is no checkpoint
 }
 
 // contradicts reports whether entries of a leader show that its log does not contain the snapshot at p.

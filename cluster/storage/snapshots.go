@@ -1,7 +1,6 @@
 package storage
 
 import (
-	"bufio"
 	"cmp"
 	"encoding/json"
 	"errors"
@@ -14,18 +13,18 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
-
-	"github.com/muster-hq/muster/internal/atomicfile"
 )
 
 const (
 	snapshotsKept = 2
 	metaFile      = "meta"
 	stateFile     = "state.bin"
+	checkpointDir = "checkpoint"
 	tmpSuffix     = ".tmp"    // suffix of directories that are being written
 	flushEvery    = 512 << 10 // bytes after which writing to the disk starts, since a sync of the log waits for all pending writes
 )
@@ -34,15 +33,23 @@ const (
 // be used.
 type snapshotMeta struct {
 	raft.SnapshotMeta
-	Sum uint32 // CRC-32C of the state
+	Sum        uint32 // CRC-32C of state.bin
+	Checkpoint bool   `json:",omitempty"` // it has the directory checkpoint in place of state.bin, and Size is that of its files
 }
 
 // Snapshots stores raft's snapshots, each in its own directory below snapshots. Unlike raft's FileSnapshotStore,
 // it protects the configuration with a checksum, does not delay the log for long, and uses a faster checksum.
 // It is safe for concurrent use.
+//
+// A snapshot that a node takes of its own state is a checkpoint: a directory that the state machine fills and
+// verifies. One that it receives, restores or recovers is a stream, in one file.
 type Snapshots struct {
-	dir    string
-	newest atomic.Pointer[position] // nil if there is none
+	dir       string
+	newest    atomic.Pointer[position] // nil if there is none
+	lastIndex func() (uint64, error)   // of the log; nil if it is not open
+
+	mu      sync.Mutex     // held while snapshots are added and deleted
+	readers map[string]int // of checkpoints, by id
 }
 
 // OpenSnapshots opens the snapshots in a node's raft directory and removes unfinished ones. It fails if the
@@ -72,12 +79,12 @@ func OpenSnapshots(raftDir string) (*Snapshots, error) {
 }
 
 // positionOf returns the position of a snapshot. The time is part of the id; see Create.
-func positionOf(m *raft.SnapshotMeta) *position {
+func positionOf(m *snapshotMeta) *position {
 	ms, err := strconv.ParseInt(m.ID[strings.LastIndexByte(m.ID, '-')+1:], 10, 64)
 	if err != nil {
 		ms = 0
 	}
-	return &position{m.Index, m.Term, time.UnixMilli(ms)}
+	return &position{m.Index, m.Term, time.UnixMilli(ms), m.Size, !m.Checkpoint}
 }
 
 // Newest returns the index of the newest snapshot and when it was written, or 0 if there is none.
@@ -88,18 +95,32 @@ func (s *Snapshots) Newest() (index uint64, written time.Time) {
 	return 0, time.Time{}
 }
 
+// NewestBytes returns the size of the newest snapshot, or 0 if there is none.
+func (s *Snapshots) NewestBytes() int64 {
+	if p := s.newest.Load(); p != nil {
+		return p.bytes
+	}
+	return 0
+}
+
+// NewestIsStream reports whether the newest snapshot is a stream.
+func (s *Snapshots) NewestIsStream() bool {
+	p := s.newest.Load()
+	return p != nil && p.stream
+}
+
 // ReadSnapshots returns the snapshots in a raft directory for reading only. It verifies nothing.
 func ReadSnapshots(raftDir string) *Snapshots {
-	return &Snapshots{dir: filepath.Join(raftDir, "snapshots")}
+	return &Snapshots{dir: filepath.Join(raftDir, "snapshots"), readers: map[string]int{}}
 }
 
 // metas returns the metadata of all finished snapshots, newest first, and an error if some are damaged.
-func (s *Snapshots) metas() ([]*raft.SnapshotMeta, error) {
+func (s *Snapshots) metas() ([]*snapshotMeta, error) {
 	dirs, err := os.ReadDir(s.dir)
 	if err != nil {
 		return nil, fmt.Errorf("reading the snapshots: %w", err)
 	}
-	var out []*raft.SnapshotMeta
+	var out []*snapshotMeta
 	var errs []error
 	for _, d := range dirs {
 		if !d.IsDir() || strings.HasSuffix(d.Name(), tmpSuffix) {
@@ -113,9 +134,9 @@ func (s *Snapshots) metas() ([]*raft.SnapshotMeta, error) {
 			errs = append(errs, err)
 			continue
 		}
-		out = append(out, &meta.SnapshotMeta)
+		out = append(out, meta)
 	}
-	slices.SortFunc(out, func(a, b *raft.SnapshotMeta) int {
+	slices.SortFunc(out, func(a, b *snapshotMeta) int {
 		return cmp.Or(cmp.Compare(b.Term, a.Term), cmp.Compare(b.Index, a.Index), strings.Compare(b.ID, a.ID))
 	})
 	return out, errors.Join(errs...)
@@ -156,30 +177,79 @@ func decodeMeta(text []byte) (*snapshotMeta, error) {
 	return &m, nil
 }
 
-// List returns the newest snapshots, newest first. With an error, it also returns the readable ones.
-func (s *Snapshots) List() ([]*raft.SnapshotMeta, error) {
+// List returns the newest snapshots, newest first. With an error, it also returns the readable ones. Raft uses an
+// older snapshot if it cannot read the newest, so that is listed only if the log has the entries between them.
+func (s *Snapshots) List() (out []*raft.SnapshotMeta, err error) {
 	metas, err := s.metas()
-	return metas[:min(len(metas), snapshotsKept)], err
+	keep := snapshotsKept
+	if len(metas) > 0 && s.lastIndex != nil {
+		if last, err := s.lastIndex(); err != nil || last < metas[0].Index {
+			keep = 1
+		}
+	}
+	for _, m := range metas[:min(len(metas), keep)] {
+		out = append(out, &m.SnapshotMeta)
+	}
+	return out, err
 }
 
-// Open verifies a snapshot completely and opens its state, so that a follower never gets a part of a damaged
-// one.
+// Open opens a snapshot. It verifies a stream completely, so that a follower never gets a part of a damaged one.
+// A checkpoint has no bytes to read: its reader has the method CheckpointDir, and keeps that directory until it is closed.
 func (s *Snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
-	meta, f, err := openState(filepath.Join(s.dir, id))
+	dir := filepath.Join(s.dir, id)
+	s.mu.Lock()
+	meta, err := readMeta(dir)
+	if err == nil && meta.Checkpoint {
+		s.readers[id]++
+	}
+	s.mu.Unlock()
+	if err != nil {
+		return nil, nil, err
+	}
+	if meta.Checkpoint {
+		return &meta.SnapshotMeta, &checkpoint{dir: filepath.Join(dir, checkpointDir), release: sync.OnceFunc(func() { s.release(id) })}, nil
+	}
+	f, err := openState(dir, meta)
 	if err != nil {
 		return nil, nil, err
 	}
 	return &meta.SnapshotMeta, f, nil
 }
 
-func openState(dir string) (*snapshotMeta, *os.File, error) {
-	meta, err := readMeta(dir)
-	if err != nil {
-		return nil, nil, err
+// release ends the use of a checkpoint. The next snapshot deletes it if it is old.
+func (s *Snapshots) release(id string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.readers[id]--; s.readers[id] == 0 {
+		delete(s.readers, id)
 	}
+}
+
+// checkpoint is an open snapshot that is a checkpoint.
+type checkpoint struct {
+	dir     string
+	release func()
+}
+
+// CheckpointDir returns the directory that the state machine has filled.
+func (c *checkpoint) CheckpointDir() string { return c.dir }
+
+// Read always fails.
+func (c *checkpoint) Read([]byte) (int, error) {
+	return 0, fmt.Errorf("%s is a checkpoint, not a stream", c.dir)
+}
+
+// Close lets the checkpoint be deleted.
+func (c *checkpoint) Close() error {
+	c.release()
+	return nil
+}
+
+// openState verifies and opens the stream in the directory of a snapshot.
+func openState(dir string, meta *snapshotMeta) (*os.File, error) {
 	f, err := os.Open(filepath.Join(dir, stateFile))
 	if err != nil {
-		return nil, nil, fmt.Errorf("reading a snapshot: %w", err)
+		return nil, fmt.Errorf("reading a snapshot: %w", err)
 	}
 	sum := crc32.New(castagnoli)
 	size, err := io.Copy(sum, f)
@@ -190,113 +260,25 @@ func openState(dir string) (*snapshotMeta, *os.File, error) {
 		_, err = f.Seek(0, io.SeekStart)
 	}
 	if err != nil {
-		return nil, nil, errors.Join(err, f.Close())
+		return nil, errors.Join(err, f.Close())
 	}
-	return meta, f, nil
+	return f, nil
 }
 
-// VerifySnapshot verifies the state in the directory of a snapshot.
+// StateOf returns the paths of the stream and of the checkpoint in the directory of a snapshot. It has one of them.
+func StateOf(dir string) (stream, checkpoint string) {
+	return filepath.Join(dir, stateFile), filepath.Join(dir, checkpointDir)
+}
+
+// VerifySnapshot verifies the metadata in the directory of a snapshot, and its stream if it has one.
 func VerifySnapshot(dir string) error {
-	_, f, err := openState(dir)
+	meta, err := readMeta(dir)
+	if err != nil || meta.Checkpoint {
+		return err
+	}
+	f, err := openState(dir, meta)
 	if err != nil {
 		return err
 	}
 	return f.Close()
-}
-
-// Create starts to write a snapshot.
-func (s *Snapshots) Create(version raft.SnapshotVersion, index, term uint64, conf raft.Configuration, confIndex uint64, _ raft.Transport) (raft.SnapshotSink, error) {
-	if version != 1 {
-		return nil, fmt.Errorf("a snapshot of raft's version %d cannot be written", version)
-	}
-	id := fmt.Sprintf("%d-%d-%d", term, index, time.Now().UnixMilli())
-	k := &sink{store: s, dir: filepath.Join(s.dir, id+tmpSuffix)}
-	k.meta.SnapshotMeta = raft.SnapshotMeta{Version: version, ID: id, Index: index, Term: term, Configuration: conf, ConfigurationIndex: confIndex}
-	if err := MakeDir(k.dir); err != nil {
-		return nil, err
-	}
-	var err error
-	if k.file, err = os.OpenFile(filepath.Join(k.dir, stateFile), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600); err != nil {
-		return nil, errors.Join(fmt.Errorf("writing a snapshot: %w", err), os.RemoveAll(k.dir))
-	}
-	k.out = bufio.NewWriterSize(k.file, 64<<10)
-	return k, nil
-}
-
-// sink writes a snapshot. It is not safe for concurrent use.
-type sink struct {
-	store   *Snapshots
-	dir     string
-	meta    snapshotMeta
-	file    *os.File
-	out     *bufio.Writer
-	flushed int64 // bytes for which beginFlush was called
-	closed  bool
-}
-
-func (k *sink) ID() string { return k.meta.ID }
-
-// Write writes a part of the state.
-func (k *sink) Write(p []byte) (int, error) {
-	k.meta.Sum = crc32.Update(k.meta.Sum, castagnoli, p)
-	n, err := k.out.Write(p)
-	if k.meta.Size += int64(n); err != nil {
-		return n, fmt.Errorf("writing a snapshot: %w", err)
-	}
-	if now := k.meta.Size - int64(k.out.Buffered()); now-k.flushed >= flushEvery {
-		beginFlush(k.file, k.flushed, now-k.flushed)
-		k.flushed = now
-	}
-	return n, nil
-}
-
-// Close finishes the snapshot durably and removes old ones. If it fails, the snapshot is removed.
-func (k *sink) Close() error {
-	if k.closed {
-		return nil
-	}
-	k.closed = true
-	if err := k.finish(); err != nil {
-		return errors.Join(fmt.Errorf("writing a snapshot: %w", err), os.RemoveAll(k.dir))
-	}
-	k.store.newest.Store(positionOf(&k.meta.SnapshotMeta)) // raft may use it from now on
-	metas, err := k.store.metas()
-	for _, old := range metas[min(len(metas), snapshotsKept):] {
-		path := filepath.Join(k.store.dir, old.ID)
-		err = errors.Join(err, os.Rename(path, path+tmpSuffix), os.RemoveAll(path+tmpSuffix)) // renamed first, so that it is never seen incomplete
-	}
-	return err
-}
-
-func (k *sink) finish() error {
-	err := k.out.Flush()
-	if err == nil {
-		err = k.file.Sync()
-	}
-	if err = errors.Join(err, k.file.Close()); err != nil {
-		return err
-	}
-	text, err := k.meta.encode()
-	if err == nil {
-		err = WriteFile(filepath.Join(k.dir, metaFile), text)
-	}
-	if err == nil {
-		err = os.Rename(k.dir, strings.TrimSuffix(k.dir, tmpSuffix))
-	}
-	if err == nil {
-		err = atomicfile.SyncDir(k.store.dir)
-	}
-	return err
-}
-
-// Cancel removes the unfinished snapshot.
-func (k *sink) Cancel() error {
-	if k.closed {
-		return nil
-	}
-	k.closed = true
-	if err := errors.Join(k.file.Close(), os.RemoveAll(k.dir)); err != nil {
-		return fmt.Errorf("removing a cancelled snapshot: %w", err)
-	}
-	return nil
 }

@@ -4,6 +4,7 @@ package storage
 
 import (
 	"fmt"
+	"strings"
 
 	"golang.org/x/sys/unix"
 )
@@ -15,4 +16,9 @@ func DiskSpace(dir string) (free, total int64, err error) {
 		return 0, 0, fmt.Errorf("asking for the free space of %s: %w", dir, err)
 	}
 	return int64(st.Bavail) * int64(st.Bsize), int64(st.Blocks) * int64(st.Bsize), nil
+}
+
+// IsFull reports whether an error is that of a full disk. It compares texts, since some errors do not wrap their cause.
+func IsFull(err error) bool {
+	return strings.Contains(err.Error(), unix.ENOSPC.Error()) || strings.Contains(err.Error(), unix.EDQUOT.Error())
 }

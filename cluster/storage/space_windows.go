@@ -2,6 +2,7 @@ package storage
 
 import (
 	"fmt"
+	"strings"
 
 	"golang.org/x/sys/windows"
 )
@@ -18,3 +19,6 @@ func DiskSpace(dir string) (free, total int64, err error) {
 	}
 	return int64(mine), int64(all), nil
 }
+
+// IsFull reports whether an error is that of a full disk. It compares texts, since some errors do not wrap their cause.
+func IsFull(err error) bool { return strings.Contains(err.Error(), windows.ERROR_DISK_FULL.Error()) }

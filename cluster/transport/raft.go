@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"strings"
 	"sync"
@@ -37,6 +38,8 @@ type RaftOptions struct {
 	// WaitForEntry waits until the log has an entry after index, and reports whether that happened within the
 	// timeout.
 	WaitForEntry func(index uint64, timeout time.Duration) bool
+	// StreamCheckpoint returns the state in the directory of a checkpoint as a stream, and its size.
+	StreamCheckpoint func(dir string) (io.ReadCloser, int64, error)
 }
 
 // RaftTransport is raft's transport over the shared port. It works around three problems of
@@ -56,6 +59,9 @@ type RaftTransport struct {
 	heartbeats map[raft.ServerID]uint64 // answered heartbeats
 }
 
+// rpcTimeout is how long a peer may take to answer.
+const rpcTimeout = 5 * time.Second
+
 // retryCheck is how often a failed append checks whether its peer is back.
 const retryCheck = 20 * time.Millisecond
 
@@ -64,7 +70,7 @@ var errStalled = errors.New("this node's log is stuck, so it must not act as a l
 // NewRaft returns a transport for raft over m.
 func NewRaft(m *Mux, o RaftOptions) *RaftTransport {
 	inner := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream: &streamLayer{Listener: m.Listener(Raft), mux: m, advertise: address(o.Advertise), locate: o.Locate}, MaxPool: 3, Timeout: 5 * time.Second, Logger: o.Log,
+		Stream: &streamLayer{Listener: m.Listener(Raft), mux: m, advertise: address(o.Advertise), locate: o.Locate}, MaxPool: 3, Timeout: rpcTimeout, Logger: o.Log,
 		ServerAddressProvider: byID{},
 	})
 	inner.TimeoutScale = 4 << 20 // bytes of a snapshot for each timeout, so that a peer which no longer reads is noticed
@@ -115,9 +121,28 @@ func (t *RaftTransport) AppendEntries(id raft.ServerID, target raft.ServerAddres
 	case heartbeat && err == nil:
 		t.countHeartbeat(id)
 	case !heartbeat && err != nil:
-		t.waitForPeer(id, args.Term, before)
+		t.waitForPeer(id, args.Term, before, nil)
 	}
 	return err
+}
+
+// InstallSnapshot sends a snapshot. It sends a checkpoint as a stream, and only to a peer that answers heartbeats: raft
+// also tries to reach dead peers, and finding the size of the stream reads all rows.
+func (t *RaftTransport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse,
+	data io.Reader) error {
+	if c, ok := data.(interface{ CheckpointDir() string }); ok {
+		before := t.heartbeatsOf(id)
+		if t.waitForPeer(id, args.Term, before, time.After(rpcTimeout)); t.heartbeatsOf(id) == before {
+			return fmt.Errorf("%s does not answer", id)
+		}
+		stream, size, err := t.opt.StreamCheckpoint(c.CheckpointDir())
+		if err != nil {
+			return err
+		}
+		defer stream.Close() //nolint:errcheck // read only
+		args.Size, data = size, stream
+	}
+	return t.NetworkTransport.InstallSnapshot(id, target, args, resp, data)
 }
 
 // StartElection asks a peer to begin an election at once, although it follows a leader.
@@ -138,13 +163,16 @@ func (t *RaftTransport) heartbeatsOf(id raft.ServerID) uint64 {
 	return t.heartbeats[id]
 }
 
-// waitForPeer waits until the peer has answered another heartbeat, the term is over, or the node stops.
-func (t *RaftTransport) waitForPeer(id raft.ServerID, term, before uint64) {
+// waitForPeer waits until the peer has answered another heartbeat, the term is over, the node stops, or late
+// receives.
+func (t *RaftTransport) waitForPeer(id raft.ServerID, term, before uint64, late <-chan time.Time) {
 	tick := time.NewTicker(retryCheck)
 	defer tick.Stop()
 	for t.isLeader(term) && t.heartbeatsOf(id) == before {
 		select {
 		case <-t.opt.Done:
+			return
+		case <-late:
 			return
 		case <-tick.C:
 		}

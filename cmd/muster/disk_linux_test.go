@@ -4,6 +4,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -14,10 +15,11 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/poll"
 )
 
-// The disk of a server becomes full. The server stops and logs what to do. With free space it starts again and has all
-// acknowledged writes.
+// The disk of a server becomes full. The server first refuses new data but deletes, then stops and logs what to do.
+// With free space it starts again and has all acknowledged writes.
 func TestServerStopsWhenDiskIsFull(t *testing.T) {
 	t.Parallel()
 	disk := t.TempDir()
@@ -36,42 +38,68 @@ func TestServerStopsWhenDiskIsFull(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	const before = 10
-	for i := range before {
-		n.do(pw, "organization", "create", fmt.Sprint("before", i))
+	describe := func(route string, size int) error {
+		ctx, cancel := context.WithTimeout(t.Context(), waitTimeout) // it also ends with the server
+		defer cancel()
+		op := client.Op{Name: route, Body: map[string]string{"name": "kept", "description": strings.Repeat("x", size)}}
+		if route == "organizations.update" {
+			op.Params = map[string]string{"org": "kept"}
+		}
+		return c.Call(ctx, op, nil)
 	}
-	ballast := filepath.Join(disk, "ballast")
-	f, err := os.Create(ballast)
-	if err != nil {
+	acked := 128 << 10
+	if err := describe("organizations.create", acked); err != nil {
 		t.Fatal(err)
 	}
-	for chunk := make([]byte, 4096); err == nil; {
-		_, err = f.Write(chunk)
+	n.do(pw, "organization", "create", "deleted")
+	ballast := fillDisk(t, disk, 3<<20)
+	poll.Until(t, "the refusal of new data", func() bool {
+		if err = describe("organizations.update", acked+100); err == nil {
+			acked += 100
+		}
+		return err != nil
+	})
+	if model.CodeOf(err) != model.Forbidden || !strings.Contains(err.Error(), "disk is nearly full") {
+		t.Fatalf("adding data to a nearly full disk: %v", err)
 	}
-	f.Close()
-	acked := before
-	for ; acked < 2000; acked++ {
-		ctx, cancel := context.WithTimeout(t.Context(), waitTimeout) // it also ends with the server
-		body := map[string]string{"name": fmt.Sprint("org", acked), "description": strings.Repeat("x", 128<<10)}
-		err := c.Call(ctx, client.Op{Name: "organizations.create", Body: body}, nil)
-		cancel()
-		if err != nil {
-			if code := model.CodeOf(err); code != model.Unknown && code != model.Unavailable && code != model.Internal && !client.IsUnreachable(err) {
-				t.Errorf("the write to a full disk: %v (%s)", err, code)
-			}
-			break
+	n.do(pw, "organization", "delete", "deleted")
+
+	rest := fillDisk(t, disk, 0)
+	for err = nil; err == nil && acked > 64<<10; { // writes that add nothing still fill the log
+		if err = describe("organizations.update", acked-20); err == nil {
+			acked -= 20
 		}
 	}
-	if code := n.wait(); code == 0 || !strings.Contains(n.stderr.String(), "make room") {
+	if code := model.CodeOf(err); code != model.Unknown && code != model.Unavailable && code != model.Internal && !client.IsUnreachable(err) {
+		t.Fatalf("the write to a full disk: %v (%s)", err, code)
+	}
+	if code := n.wait(); code == 0 || !strings.Contains(n.stderr.String(), "make room and start this node again") {
 		t.Errorf("the server ended with %d", code)
 	}
-	if err := os.Remove(ballast); err != nil {
+	if err := errors.Join(os.Remove(ballast), os.Remove(rest)); err != nil {
 		t.Fatal(err)
 	}
 	n.start().waitLogin(pw)
-	names := strings.Fields(n.do(pw, "organization", "list", "-o", "name"))
-	if len(names) < acked || len(names) > acked+1 {
-		t.Errorf("%d organizations were acknowledged, %d exist", acked, len(names))
+	orgs, err := client.List[model.Organization](t.Context(), c, client.Op{Name: "organizations.list"})
+	if err != nil || len(orgs) != 1 {
+		t.Fatalf("%d organizations exist: %v", len(orgs), err)
 	}
-	t.Logf("%d acknowledged", acked)
+	if got := len(orgs[0].Description); got != acked && got != acked-20 {
+		t.Errorf("a description of %d bytes was acknowledged, and it has %d", acked, got)
+	}
+}
+
+// fillDisk creates a file that leaves some bytes of a disk free, and returns its path.
+func fillDisk(t *testing.T, disk string, leave int64) string {
+	t.Helper()
+	var fs unix.Statfs_t
+	path := filepath.Join(disk, fmt.Sprint("ballast", leave))
+	err := unix.Statfs(disk, &fs)
+	if err == nil {
+		err = os.WriteFile(path, make([]byte, int64(fs.Bavail)*fs.Bsize-leave), 0o600)
+	}
+	if err != nil && !errors.Is(err, unix.ENOSPC) {
+		t.Fatal(err)
+	}
+	return path
 }

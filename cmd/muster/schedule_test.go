@@ -27,7 +27,7 @@ func TestScheduledSnapshots(t *testing.T) {
 	}
 	n.start().waitLogin(n.passwordFile())
 	mine := func() []string {
-		files, err := filepath.Glob(filepath.Join(dir, "muster-n1-*.snapshot"))
+		files, err := filepath.Glob(filepath.Join(dir, "muster-n1-*"))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -36,7 +36,7 @@ func TestScheduledSnapshots(t *testing.T) {
 	first := ""
 	poll.Until(t, "a snapshot", func() bool {
 		for _, f := range mine() {
-			if f != old {
+			if strings.HasSuffix(f, ".checkpoint") {
 				first = f
 			}
 		}
@@ -59,14 +59,14 @@ func TestScheduledSnapshots(t *testing.T) {
 		t.Errorf("an unfinished file of another node: %v", err)
 	}
 	files := mine()
-	if len(files) != 3 {
+	if len(files) != 4 || !strings.HasSuffix(files[0], ".snapshot") { // the file of the day, and three checkpoints
 		t.Errorf("%d snapshots are kept: %v", len(files), files)
 	}
 	for _, f := range files {
 		if _, errs, code := muster(t, "cluster", "snapshot", "verify", f); code != exitDone {
 			t.Errorf("%s: %s", f, errs)
 		}
-		if st, err := os.Stat(f); err != nil || st.Mode().Perm() != 0o600 {
+		if st, err := os.Stat(f); err != nil || st.Mode().Perm()&0o077 != 0 {
 			t.Errorf("%s: %v, %v", f, st.Mode(), err)
 		}
 	}

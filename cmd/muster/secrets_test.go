@@ -115,6 +115,8 @@ func TestSecretsAreNotStoredInPlainText(t *testing.T) {
 		text, err := os.ReadFile(path)
 		if d.Name() == "state.bin" || strings.HasSuffix(path, ".snapshot") {
 			before += rowsOf(t, path, check)
+		} else if d.Name() == "rows" {
+			before += rowsOf(t, filepath.Dir(path), check)
 		}
 		check(path, text)
 		if bytes.Contains(text, []byte("plain")) && strings.Contains(path, "/raft/") {
@@ -143,7 +145,10 @@ func TestSecretsAreNotStoredInPlainText(t *testing.T) {
 // rowsOf calls show with each row of a snapshot and returns the number of rows.
 func rowsOf(t *testing.T, path string, show func(where string, text []byte)) (rows int) {
 	t.Helper()
-	f, err := os.Open(path)
+	f, err := cluster.OpenSnapshotDir(path)
+	if err != nil {
+		f, err = os.Open(path)
+	}
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -76,9 +76,9 @@ groups:
           summary: The disk of {{ $labels.instance }} will be full within a day.
           runbook_url: https://github.com/muster-hq/muster/blob/main/docs/how-to/runbooks.md#musterdiskfillsup
 
-      # Less than 5 % and less than 1 GiB are free. A node leaves the load balancer at 2 % and 64 MiB.
+      # The cluster refuses new data, or less than 5 % and less than 1 GiB are free. A node leaves the load balancer at 2 % and 64 MiB.
       - alert: MusterDiskFull
-        expr: muster_disk_free_bytes < clamp_max(muster_disk_size_bytes * 0.05, 1024 ^ 3)
+        expr: muster_disk_free_bytes < muster_disk_needed_bytes or muster_disk_free_bytes < clamp_max(muster_disk_size_bytes * 0.05, 1024 ^ 3)
         for: 1m
         labels:
           severity: critical

@@ -10,6 +10,12 @@ import (
 	"path/filepath"
 )
 
+// IsCheckpoint reports whether Checkpoint.Save has created a directory. It verifies nothing.
+func IsCheckpoint(dir string) bool {
+	_, err := os.Stat(filepath.Join(dir, memoryFile))
+	return err == nil
+}
+
 // checkpointFile describes a file of the database in a checkpoint. The engine cannot be relied on to notice all damage:
 // it takes a shortened list of its files for one that a crash has cut off, and opens an earlier state.
 type checkpointFile struct {

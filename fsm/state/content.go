@@ -233,6 +233,9 @@ func StageContent(ctx context.Context, u Updater, domain string, content []byte)
 			keepContent(tx, key)
 			return nil
 		}
+		if err := GrowthRefused(tx); err != nil {
+			return err
+		}
 		packed, err = pack(tx.store(), content)
 		return err
 	})

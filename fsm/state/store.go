@@ -63,6 +63,7 @@ type Store struct {
 	dec      *zstd.Decoder
 
 	usage      storageUsage
+	noRoom     atomic.Pointer[error] // see RefuseGrowth
 	keys       keyCache
 	tables     *Tables
 	version    string

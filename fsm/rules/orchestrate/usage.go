@@ -6,11 +6,14 @@ import (
 )
 
 // checkByteQuota returns Forbidden if a transaction would exceed the byte quota of an organization. Concurrent transactions may
-// together exceed it by what they add.
+// together exceed it by what they add. While the disk of a node is nearly full, it refuses all growth.
 func checkByteQuota(tx *state.Tx) error {
 	for org, more := range state.StorageGrowth(tx) {
 		if more <= 0 {
 			continue
+		}
+		if err := state.GrowthRefused(tx); err != nil {
+			return err
 		}
 		q, has := QuotaOf(tx.Before(), org), state.StoredBytes(tx, org)
 		if has+more > int64(q.Bytes) {
@@ -18,4 +21,12 @@ func checkByteQuota(tx *state.Tx) error {
 		}
 	}
 	return nil
+}
+
+// Room returns how many more bytes an organization may store.
+func Room(r state.Reader, org string) int64 {
+	if state.GrowthRefused(r) != nil {
+		return 0
+	}
+	return int64(QuotaOf(r, org).Bytes) - state.StoredBytes(r, org)
 }

@@ -82,6 +82,7 @@ type clients struct {
 	api         *client.Client // authenticates with an application key
 	begin       time.Time
 	largeValues atomic.Bool // createSetting writes large values
+	manyFiles   atomic.Bool // uploadFile fills the write buffer and the log quickly
 
 	values, reads, writes, unknown, refused atomic.Int64
 
@@ -89,6 +90,7 @@ type clients struct {
 	current      [registers]*register
 	all          []*register
 	acknowledged map[string]string // settings that were created once and acknowledged: key to value
+	files        []int64           // numbers of the files whose upload was acknowledged
 	probes       []time.Duration   // when successful writes of probe started, relative to begin
 }
 
@@ -132,6 +134,7 @@ func (c *clients) run(r *rand.Rand) (stop func()) {
 	for range 2 {
 		start(25*time.Millisecond, func(*rand.Rand) { c.createSetting() })
 	}
+	start(30*time.Millisecond, c.uploadFile)
 	for range 3 { // one may hang on a dead node until the load balancer notices
 		start(30*time.Millisecond, func(*rand.Rand) { c.probe() })
 	}
@@ -173,7 +176,7 @@ func (c *clients) useRegister(id int, r *rand.Rand) {
 	switch model.CodeOf(err) {
 	case "":
 		c.writes.Add(1)
-	case model.Unavailable:
+	case model.Unavailable, model.Forbidden: // Forbidden while a disk is full
 		c.refused.Add(1)
 		return
 	default:
@@ -366,6 +369,8 @@ func (c *clients) check() {
 			t.Error(report)
 		}
 	}
+	c.checkFiles(len(c.files))
+	t.Logf("%d files", len(c.files))
 	lost, acked := c.countLost()
 	t.Logf("%d histories, %d reads, %d writes, %d of unknown outcome, %d refused; %d settings created, %d lost",
 		len(c.all), c.reads.Load(), c.writes.Load(), c.unknown.Load(), c.refused.Load(), acked, lost)

@@ -73,7 +73,7 @@ func newLab(t *testing.T, bin string) *lab {
 	dial := func(_ context.Context, _, address string) (net.Conn, error) { return l.net.Dial(address) }
 	l.http = &http.Client{Timeout: time.Minute, Transport: &http.Transport{DialContext: dial, MaxIdleConnsPerHost: 64, IdleConnTimeout: time.Minute}}
 	var err error
-	l.site, err = site.Start(t.Context(), site.Config{Bin: bin, Dir: dir, Nodes: 3, Args: []string{"--raft-multiplier", "1"}, Dial: dial, Place: func(i int) site.Place {
+	l.site, err = site.Start(t.Context(), site.Config{Bin: bin, Dir: dir, Nodes: 3, Args: []string{"--raft-multiplier", "1", "--raft-snapshot-mib", "1"}, Dial: dial, Place: func(i int) site.Place {
 		return site.Place{Host: l.hosts[i].Address, Prefix: l.disks[i].prefix(l.hosts[i])}
 	}})
 	if err != nil {
@@ -132,7 +132,11 @@ func newDisk(t *testing.T, dir, group string) *disk {
 	if err := os.WriteFile(image, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Truncate(image, 512<<20); err != nil {
+	size := int64(512 << 20)
+	if isLong() {
+		size = 4 << 30 // for the files of many rounds
+	}
+	if err := os.Truncate(image, size); err != nil {
 		t.Fatal(err)
 	}
 	for _, argv := range [][]string{{"mkfs.ext4", "-q", "-m", "0", image}, {"mount", "-o", "loop", image, dir}} {

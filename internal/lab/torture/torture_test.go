@@ -51,6 +51,9 @@ func TestTorture(t *testing.T) {
 	}
 }
 
+// isLong reports whether this is a run of make torture.
+func isLong() bool { return os.Getenv("MUSTER_TORTURE") != "" }
+
 // round injects each fault once, in random order.
 func (l *lab) round(name string, r *rand.Rand, hold time.Duration) {
 	l.t.Helper()
@@ -61,7 +64,7 @@ func (l *lab) round(name string, r *rand.Rand, hold time.Duration) {
 			stop()
 		}
 	}()
-	list := faults()
+	list := append(faults(), storeFaults()...)
 	if pick := os.Getenv("MUSTER_FAULTS"); pick != "" {
 		list = slices.DeleteFunc(list, func(f fault) bool { return !regexp.MustCompile(pick).MatchString(f.name) })
 	}
@@ -94,6 +97,7 @@ func (l *lab) inject(c *clients, f fault, hold time.Duration) {
 	ready := time.Since(healed)
 	l.checkLeaderRouting()
 	lost, acked := c.countLost()
+	c.checkFiles(recentFiles)
 	terms := l.term() - term
 	l.t.Logf("%-40s %4.1f s; longest without a write %5d ms, after its end %5d ms, all ready %5d ms; %d terms; effect %d; %d acknowledged, %d lost",
 		f.name, healed.Sub(began).Seconds(), silent.Milliseconds(), write.Milliseconds(), ready.Milliseconds(), terms, effect, acked, lost)

@@ -10,7 +10,6 @@ import (
 	"maps"
 	"net/url"
 	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -21,7 +20,6 @@ import (
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/cluster"
-	"github.com/muster-hq/muster/cluster/storage"
 	"github.com/muster-hq/muster/fsm/seal"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -36,8 +34,8 @@ func snapshotCommand() command {
 A snapshot is a consistent copy of all data: organizations, hosts, settings, users, changes. Settings and other secrets in it
 are encrypted with the cluster key, which is in no snapshot: store a copy of the key separately (muster cluster key export).
 Names and hashes of passwords are not encrypted, so protect a snapshot like a password. save and restore call the node in --api,
-or the first in --server that responds, and need an administrator of the site. inspect and verify read a file, or a directory in
-DATA/cluster/raft/snapshots, and need no server. Neither do list and fetch, which read the backups in S3. A backup is encrypted
+or the first in --server that responds, and need an administrator of the site. FILE may also be a directory in DATA/snapshots
+or DATA/cluster/raft/snapshots. inspect and verify need no server. Neither do list and fetch, which read the backups in S3. A backup is encrypted
 as a whole, so restore, inspect and verify need --key-file for it.`,
 		example: "  muster cluster snapshot save muster.snapshot\n  muster cluster snapshot verify muster.snapshot\n  muster cluster snapshot restore muster.snapshot",
 		sub: []command{
@@ -117,7 +115,7 @@ func restoreSnapshot(s *session) error {
 		keys = ring.Text()
 		op.Query.Set("keys", strconv.Itoa(len(keys)))
 	}
-	f, _, err := openSnapshot(s.args[0], ring)
+	f, err := openSnapshot(s.args[0], ring)
 	if err != nil {
 		return err
 	}
@@ -167,30 +165,27 @@ type summary struct {
 	Damage        string                     `json:"damage,omitempty"`
 }
 
-// openSnapshot opens a snapshot: a file, a folder of Raft with one, or a backup that keys decrypt.
-func openSnapshot(path string, keys *seal.Keyring) (_ io.ReadCloser, isFolder bool, err error) {
-	var f *os.File
-	info, err := os.Stat(path)
-	if err == nil && info.IsDir() {
-		isFolder, path = true, filepath.Join(path, "state.bin")
+// openSnapshot opens a snapshot: a file, a checkpoint, a directory of Raft with one, or a backup that keys decrypt.
+func openSnapshot(path string, keys *seal.Keyring) (io.ReadCloser, error) {
+	if info, err := os.Stat(path); err == nil && info.IsDir() {
+		r, err := cluster.OpenSnapshotDir(path)
+		if errors.Is(err, fs.ErrNotExist) {
+			return nil, usagef("%s is no snapshot: give a file that muster cluster snapshot save wrote, or one of the entries of DATA/snapshots or DATA/cluster/raft/snapshots", path)
+		}
+		return r, err
 	}
-	if err == nil {
-		f, err = os.Open(path)
-	}
-	if isFolder && errors.Is(err, fs.ErrNotExist) {
-		return nil, true, usagef("%s is no snapshot: give a file that muster cluster snapshot save wrote, or one of the directories in DATA/cluster/raft/snapshots", filepath.Dir(path))
-	}
+	f, err := os.Open(path)
 	if err != nil {
-		return nil, false, usageError(fmt.Errorf("reading the snapshot: %w", err))
+		return nil, usageError(fmt.Errorf("reading the snapshot: %w", err))
 	}
 	r, err := decryptBackup(f, keys)
 	if err != nil {
-		return nil, false, errors.Join(err, f.Close())
+		return nil, errors.Join(err, f.Close())
 	}
 	return struct {
 		io.Reader
 		io.Closer
-	}{r, f}, isFolder, nil
+	}{r, f}, nil
 }
 
 // summarize is readSnapshot, and also checks that keys, unless nil, decrypt the secrets.
@@ -206,7 +201,7 @@ func summarize(path string, keys *seal.Keyring) (*summary, error) {
 
 // readSnapshot reads a whole snapshot. For a damaged one, it returns what could be read, and an error.
 func readSnapshot(path string, keys *seal.Keyring) (*summary, []*state.DataKeys, error) {
-	f, isFolder, err := openSnapshot(path, keys)
+	f, err := openSnapshot(path, keys)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -219,9 +214,6 @@ func readSnapshot(path string, keys *seal.Keyring) (*summary, []*state.DataKeys,
 		}
 		return err
 	})
-	if err == nil && isFolder {
-		err = storage.VerifySnapshot(path)
-	}
 	sum := &summary{
 		File: path, Index: c.Index, Term: c.Term, Epoch: c.Epoch, Schema: c.Schema, SchemaVersion: c.SchemaVersion, Time: c.Time,
 		Bytes: c.Bytes, SHA256: c.SHA256, Rows: c.Rows, Tables: c.Tables, Keys: cluster.SnapshotKeys(sealed),

@@ -25,12 +25,14 @@ import (
 )
 
 // backups writes snapshots of the cluster to this node's disk at intervals. Each node writes its own, so neither the loss of a node nor a
-// change of leader leaves a gap.
+// change of leader leaves a gap. Most are checkpoints, which share their files with the node's state. One a day is a file, since damage
+// to a shared file hits all checkpoints.
 type backups struct {
 	dir   string
 	every time.Duration // 0: no snapshots
 	keep  int
 	age   time.Duration // older snapshots are deleted, except the newest; 0: no limit
+	probe string        // a file of the node, to find out whether dir can have hard links to such files
 	name  string        // of this node
 	node  snapshotSaver
 	space func(dir string) (free, total int64, err error)
@@ -42,25 +44,27 @@ type backups struct {
 // snapshotSaver writes snapshots of the cluster.
 type snapshotSaver interface {
 	SaveSnapshot(ctx context.Context, w io.Writer) (state.SnapshotInfo, error)
+	SaveCheckpoint(ctx context.Context, dir string) (state.SnapshotInfo, error)
 }
 
 func newBackups(cfg config, n *cluster.Node, log *slog.Logger) *backups {
 	b := &backups{dir: cfg.SnapshotDir, every: cfg.SnapshotEvery, keep: cfg.SnapshotKeep, age: cfg.SnapshotAge, name: n.Name(), node: n, space: storage.DiskSpace, log: log, local: n.Local}
+	b.probe = filepath.Join(cfg.clusterDir(), "lock")
 	if b.dir == "" {
 		b.dir = filepath.Join(cfg.Data, "snapshots")
 	}
 	if old := b.list(); len(old) > 0 {
 		newest := old[len(old)-1]
-		if st, err := os.Stat(newest.path); err == nil {
-			b.last.Store(&spec.Backup{File: newest.path, Time: model.FormatTime(newest.at), Bytes: uint64(st.Size())})
-		}
+		b.last.Store(newest.status())
 	}
 	return b
 }
 
 const (
-	backupEnd  = ".snapshot"
-	backupTime = "20060102T150405.000Z"
+	backupEnd     = ".snapshot"
+	checkpointEnd = ".checkpoint"
+	fileEvery     = 24 * time.Hour
+	backupTime    = "20060102T150405.000Z"
 )
 
 // run writes snapshots until ctx ends. The nodes of a cluster do it at different times. After a restart the interval continues where it
@@ -95,14 +99,15 @@ func (b *backups) runOnce(ctx context.Context) (next time.Duration) {
 		was = &spec.Backup{}
 	}
 	status := *was
-	if err := b.checkSpace(); err != nil {
+	asFile := b.fileDue(time.Now())
+	if err := b.checkSpace(asFile); err != nil {
 		if status.Error = err.Error(); !strings.HasPrefix(was.Error, pausedPrefix) {
 			b.log.Error("scheduled snapshots are paused", "directory", b.dir, "error", err)
 		}
 		b.last.Store(&status)
 		return min(b.every, time.Minute)
 	}
-	done, err := b.write(ctx)
+	done, err := b.write(ctx, asFile)
 	if ctx.Err() != nil && err != nil {
 		return b.every
 	}
@@ -123,8 +128,17 @@ func (b *backups) runOnce(ctx context.Context) (next time.Duration) {
 // pausedPrefix begins the error in the status while snapshots are paused.
 const pausedPrefix = "paused: "
 
-// checkSpace returns an error if another snapshot of the size of the newest would fill the disk.
-func (b *backups) checkSpace() error {
+// fileDue reports whether the next snapshot is a file: the last one is a day old, or a checkpoint would be a copy as well.
+func (b *backups) fileDue(now time.Time) bool {
+	if last := newestFile(b.list()); last.path == "" || now.Sub(last.at) >= fileEvery || last.at.After(now) {
+		return true
+	}
+	link := filepath.Join(b.dir, b.tempPrefix()+"0")
+	return errors.Join(os.Link(b.probe, link), os.Remove(link)) != nil
+}
+
+// checkSpace returns an error if the disk is nearly full, or if a file of the size of the newest snapshot would fill it.
+func (b *backups) checkSpace(asFile bool) error {
 	dir := b.dir
 	if _, err := os.Stat(dir); err != nil {
 		dir = filepath.Dir(dir) // the first snapshot creates it
@@ -134,10 +148,8 @@ func (b *backups) checkSpace() error {
 		return nil //nolint:nilerr // unknown space is no reason to write no snapshot
 	}
 	need := int64(0)
-	if old := b.list(); len(old) > 0 {
-		if st, err := os.Stat(old[len(old)-1].path); err == nil {
-			need = st.Size()
-		}
+	if old := b.list(); len(old) > 0 && asFile {
+		need = int64(old[len(old)-1].status().Bytes)
 	}
 	if !storage.NearlyFull(free-need, total) {
 		return nil
@@ -145,34 +157,55 @@ func (b *backups) checkSpace() error {
 	return fmt.Errorf("%sthe disk under %s has %d MiB free, and a snapshot takes %d MiB: make room, or keep fewer (--snapshot-keep)", pausedPrefix, dir, free>>20, need>>20)
 }
 
-// write writes a snapshot and verifies it.
-func (b *backups) write(ctx context.Context) (*spec.Backup, error) {
+// write writes a file or a checkpoint.
+func (b *backups) write(ctx context.Context, asFile bool) (*spec.Backup, error) {
 	if err := os.MkdirAll(b.dir, 0o700); err != nil {
 		return nil, err
 	}
-	f, err := os.CreateTemp(b.dir, b.tempPrefix()+"*") // mode 0600
+	write := b.writeCheckpoint
+	if asFile {
+		write = b.writeFile
+	}
+	written, index, err := write(ctx)
 	if err != nil {
 		return nil, err
+	}
+	done := written.status()
+	b.log.Info("wrote a snapshot", "file", done.File, "bytes", done.Bytes, "index", index)
+	return done, nil
+}
+
+// writeFile writes a snapshot as one file and verifies it.
+func (b *backups) writeFile(ctx context.Context) (_ snapshotFile, index uint64, err error) {
+	f, err := os.CreateTemp(b.dir, b.tempPrefix()+"*") // mode 0600
+	if err != nil {
+		return snapshotFile{}, 0, err
 	}
 	defer atomicfile.Discard(f)
 	if _, err := b.node.SaveSnapshot(ctx, f); err != nil {
-		return nil, err
+		return snapshotFile{}, 0, err
 	}
 	written, err := inspect(f.Name())
 	if err != nil {
-		return nil, fmt.Errorf("verify the snapshot: %w", err)
+		return snapshotFile{}, 0, fmt.Errorf("verify the snapshot: %w", err)
 	}
-	now := time.Now().UTC()
-	path := b.file(now)
-	for exists(path) { // never overwrite a snapshot of the same millisecond
-		now = now.Add(time.Millisecond)
-		path = b.file(now)
+	to := b.next(backupEnd)
+	return to, written.Index, atomicfile.Commit(f, to.path)
+}
+
+func (b *backups) writeCheckpoint(ctx context.Context) (_ snapshotFile, index uint64, err error) {
+	tmp, err := os.MkdirTemp(b.dir, b.tempPrefix()+"*")
+	if err != nil {
+		return snapshotFile{}, 0, err
 	}
-	if err := atomicfile.Commit(f, path); err != nil {
-		return nil, err
+	defer os.RemoveAll(tmp) //nolint:errcheck // the next start deletes it
+	dir := filepath.Join(tmp, "checkpoint")
+	info, err := b.node.SaveCheckpoint(ctx, dir)
+	if err != nil {
+		return snapshotFile{}, 0, err
 	}
-	b.log.Info("wrote a snapshot", "file", path, "bytes", written.Bytes, "index", written.Index)
-	return &spec.Backup{File: path, Time: model.FormatTime(now), Bytes: written.Bytes}, nil
+	to := b.next(checkpointEnd)
+	return to, info.Index, errors.Join(os.Chmod(dir, 0o700), os.Rename(dir, to.path), atomicfile.SyncDir(b.dir))
 }
 
 // inspect reads a whole snapshot and verifies it.
@@ -185,8 +218,14 @@ func inspect(path string) (*state.SnapshotContents, error) {
 	return state.Inspect(f, func(state.RawRow) error { return nil })
 }
 
-func (b *backups) file(at time.Time) string {
-	return filepath.Join(b.dir, "muster-"+b.name+"-"+at.Format(backupTime)+backupEnd)
+// next returns the name for a snapshot of this moment, which no other has.
+func (b *backups) next(end string) snapshotFile {
+	for now := time.Now().UTC(); ; now = now.Add(time.Millisecond) {
+		base := filepath.Join(b.dir, "muster-"+b.name+"-"+now.Format(backupTime))
+		if !exists(base+backupEnd) && !exists(base+checkpointEnd) {
+			return snapshotFile{base + end, now}
+		}
+	}
 }
 
 func exists(path string) bool {
@@ -208,7 +247,7 @@ func (b *backups) removeUnfinished() {
 		if _, err := strconv.ParseUint(number, 10, 64); !ok || err != nil {
 			continue
 		}
-		if err := os.Remove(filepath.Join(b.dir, f.Name())); err != nil {
+		if err := os.RemoveAll(filepath.Join(b.dir, f.Name())); err != nil {
 			b.log.Warn("an unfinished snapshot could not be deleted", "file", f.Name(), "error", err)
 		}
 	}
@@ -218,6 +257,29 @@ func (b *backups) removeUnfinished() {
 type snapshotFile struct {
 	path string
 	at   time.Time
+}
+
+func (f snapshotFile) isCheckpoint() bool { return strings.HasSuffix(f.path, checkpointEnd) }
+
+// status describes the snapshot. Its size is 0 if that cannot be read.
+func (f snapshotFile) status() *spec.Backup {
+	var size int64
+	if f.isCheckpoint() {
+		size, _ = storage.DirBytes(f.path)
+	} else if st, err := os.Stat(f.path); err == nil {
+		size = st.Size()
+	}
+	return &spec.Backup{File: f.path, Time: model.FormatTime(f.at), Bytes: uint64(size)}
+}
+
+// newestFile returns the last snapshot that is no checkpoint, or the zero value.
+func newestFile(all []snapshotFile) (newest snapshotFile) {
+	for _, f := range all {
+		if !f.isCheckpoint() {
+			newest = f
+		}
+	}
+	return newest
 }
 
 // list returns this node's snapshots, the oldest first. It ignores files with other names.
@@ -232,20 +294,28 @@ func (b *backups) list() []snapshotFile {
 		if !ok {
 			continue
 		}
-		if at, err := time.Parse(backupTime+backupEnd, rest); err == nil {
-			out = append(out, snapshotFile{filepath.Join(b.dir, f.Name()), at})
+		for _, end := range []string{backupEnd, checkpointEnd} {
+			if at, err := time.Parse(backupTime+end, rest); err == nil {
+				out = append(out, snapshotFile{filepath.Join(b.dir, f.Name()), at})
+			}
 		}
 	}
 	slices.SortFunc(out, func(x, y snapshotFile) int { return x.at.Compare(y.at) })
 	return out
 }
 
-// prune deletes snapshots beyond the newest keep, and those older than age. The newest always stays.
+// prune deletes snapshots beyond the newest keep, and those older than age. The newest always stays, and so does the newest file.
 func (b *backups) prune(now time.Time) error {
 	all := b.list()
+	file := newestFile(all)
 	var errs []error
 	for i, old := range all[:max(len(all)-1, 0)] {
-		if len(all)-i > max(b.keep, 1) || b.age > 0 && now.Sub(old.at) > b.age {
+		switch expired := len(all)-i > max(b.keep, 1) || b.age > 0 && now.Sub(old.at) > b.age; {
+		case !expired || old == file:
+		case old.isCheckpoint(): // renamed first, so that it is never seen incomplete
+			unfinished := filepath.Join(b.dir, b.tempPrefix()+strconv.FormatInt(old.at.UnixMilli(), 10))
+			errs = append(errs, os.Rename(old.path, unfinished), os.RemoveAll(unfinished))
+		default:
 			errs = append(errs, os.Remove(old.path))
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -43,6 +44,44 @@ func (e emptyState) SaveSnapshot(_ context.Context, w io.Writer) (state.Snapshot
 	}
 	sn := st.Snapshot()
 	return sn.Info(), sn.Write(w)
+}
+
+func (e emptyState) SaveCheckpoint(_ context.Context, dir string) (state.SnapshotInfo, error) {
+	st, err := state.NewStore(state.Options{})
+	if err != nil {
+		e.t.Fatal(err)
+	}
+	c := st.Checkpoint()
+	return c.Info(), c.Save(dir)
+}
+
+func TestOneSnapshotADayIsAFile(t *testing.T) {
+	b := &backups{dir: t.TempDir(), every: time.Hour, keep: 2, name: "n1", node: emptyState{t}, log: slog.New(slog.DiscardHandler), space: storage.DiskSpace}
+	b.probe = filepath.Join(t.TempDir(), "lock")
+	turn := func(want ...string) {
+		t.Helper()
+		b.runOnce(t.Context())
+		var got []string
+		for _, f := range b.list() {
+			got = append(got, filepath.Ext(f.path))
+		}
+		if last := b.last.Load(); !slices.Equal(got, want) || last.Error != "" || last.Bytes == 0 {
+			t.Fatalf("there are %v, and the status is %+v", got, last)
+		}
+	}
+	turn(backupEnd)
+	turn(backupEnd, backupEnd) // no hard link can be made
+	if err := os.WriteFile(b.probe, nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	turn(backupEnd, checkpointEnd)
+	turn(backupEnd, checkpointEnd, checkpointEnd)
+	turn(backupEnd, checkpointEnd, checkpointEnd)
+	yesterday := filepath.Join(b.dir, "muster-n1-"+time.Now().UTC().Add(-fileEvery).Format(backupTime)+backupEnd)
+	if err := os.Rename(b.list()[0].path, yesterday); err != nil {
+		t.Fatal(err)
+	}
+	turn(checkpointEnd, backupEnd)
 }
 
 // While snapshots are paused the status shows the reason, and the log reports it once.

@@ -23,20 +23,20 @@ import (
 
 // config is the configuration of a node. See define for each setting.
 type config struct {
-	Name, Data, Advertise          string
-	HTTP, Cluster, Gossip          string
-	BusListen, Bus, BusPassword    string
-	BootstrapExpect                int
-	Join, TokenFile                string
-	RaftStore                      string
-	RaftMultiplier                 int
-	LogLevel, Pprof                string
-	AdminListen                    string
-	SnapshotEvery, SnapshotAge     time.Duration
-	SnapshotKeep                   int
-	SnapshotDir                    string
-	Backup                         s3Config
-	CertificateLife, GossipKeyLife time.Duration // the leader's values apply, so all nodes should have the same; likewise those of changes and logs
+	Name, Data, Advertise           string
+	HTTP, Cluster, Gossip           string
+	BusListen, Bus, BusPassword     string
+	BootstrapExpect                 int
+	Join, TokenFile                 string
+	RaftStore                       string
+	RaftMultiplier, RaftSnapshotMiB int
+	LogLevel, Pprof                 string
+	AdminListen                     string
+	SnapshotEvery, SnapshotAge      time.Duration
+	SnapshotKeep                    int
+	SnapshotDir                     string
+	Backup                          s3Config
+	CertificateLife, GossipKeyLife  time.Duration // the leader's values apply, so all nodes should have the same; likewise those of changes and logs
 
 	Drain             time.Duration
 	PublicURL         string
@@ -110,8 +110,9 @@ func (c *config) define(s *settings) {
 	s.StringVar(&c.TokenFile, "token-file", "", "`file` with the join token that muster cluster token create printed on a member; with --bootstrap-expect, the secret")
 	s.StringVar(&c.RaftStore, "raft-store", "", "storage of the Raft log: wal or boltdb (default: wal for a new data directory, else the one that it has)")
 	s.number(&c.RaftMultiplier, "raft-multiplier", cluster.DefaultMultiplier, 1, 10, "multiplies the timeouts between nodes: lower values notice a dead machine sooner, but elect needlessly while processors are busy; higher ones are for slow networks; set the same on all nodes")
+	s.number(&c.RaftSnapshotMiB, "raft-snapshot-mib", 128, 1, 4096, "growth of the Raft log in MiB after which a snapshot replaces it: lower values take less space and shorten a start, but write more")
 	s.duration(&c.SnapshotEvery, "snapshot-every", time.Hour, 0, 0, "interval of snapshots of the cluster to this node's disk; 0 disables them")
-	s.number(&c.SnapshotKeep, "snapshot-keep", 24, 1, 0, "how many snapshots to keep")
+	s.number(&c.SnapshotKeep, "snapshot-keep", 24, 1, 0, "how many snapshots to keep; the newest that is a single file stays besides them")
 	s.duration(&c.SnapshotAge, "snapshot-age", 0, 0, 0, "delete snapshots older than this, except the newest; 0 is no limit")
 	s.StringVar(&c.SnapshotDir, "snapshot-dir", "", "directory of the snapshots, which contain secrets (default: snapshots in the data directory)")
 	s.duration(&c.CertificateLife, "certificate-life", 365*day, day, 5*365*day, "how long a node's certificate is valid; it is renewed when a third is left, and a node that was away until its end must join again (24h to 43800h)")

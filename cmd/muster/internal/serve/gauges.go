@@ -37,6 +37,8 @@ func newGauges(m *server) *gauges {
 	define("raft_applied_index", "Index of the last log entry that this node has applied.")
 	define("disk_free_bytes", "Free space on the disk of the data directory.")
 	define("disk_size_bytes", "Size of the disk of the data directory.")
+	define("disk_needed_bytes", "Free space below which the cluster refuses new data.")
+	define("state_bytes", "Size of the newest snapshot of Raft.")
 	define("bus_up", "1 if the leader can send through the broker, or through at least one embedded hub.")
 	define("agents", "Enrolled agents by state.", "state")
 	define("change_oldest_due_seconds", "Longest time for which a change could have begun on a connected agent, and has not.")
@@ -69,7 +71,8 @@ func (g *gauges) Collect(out chan<- prometheus.Metric) {
 	set("build_info", 1, m.cfg.version)
 	set("cluster_has_leader", oneIf(n != nil && n.HasLeader()))
 	set("cluster_is_leader", oneIf(leads))
-	if free, size, err := storage.DiskSpace(m.cfg.Data); err == nil {
+	free, size, spaceErr := storage.DiskSpace(m.cfg.Data)
+	if spaceErr == nil {
 		set("disk_free_bytes", float64(free))
 		set("disk_size_bytes", float64(size))
 	}
@@ -83,6 +86,9 @@ func (g *gauges) Collect(out chan<- prometheus.Metric) {
 		stats := n.Stats()
 		out <- prometheus.MustNewConstMetric(g.descs["cluster_leader_changes_total"], prometheus.CounterValue, float64(stats.LeaderChanges))
 		set("raft_applied_index", float64(n.Store().AppliedIndex()))
+		if set("state_bytes", float64(stats.StateBytes)); spaceErr == nil {
+			set("disk_needed_bytes", float64(storage.Needed(stats.StateBytes, size)))
+		}
 		for kind, expires := range stats.Certificates {
 			set("certificate_expiry_timestamp_seconds", float64(expires.Unix()), kind)
 		}

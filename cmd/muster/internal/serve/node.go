@@ -267,7 +267,7 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 		Name: m.cfg.Name, DataDir: m.cfg.clusterDir(), ClusterAddr: m.cfg.Cluster, ClusterAdvertise: m.cfg.advertised(m.cfg.Cluster),
 		GossipAddr: m.cfg.Gossip, GossipAdvertise: m.cfg.advertised(m.cfg.Gossip), APIAddr: m.cfg.advertised(m.httpLn.Addr().String()),
 		Version: m.cfg.version, Tables: orchestrate.Tables(), Bootstrap: boot, Duties: duties.list(), HandleQuery: duties.answer, Log: m.log.With("part", "cluster"), RaftStore: m.cfg.RaftStore,
-		Autopilot: autopilot, Timing: cluster.Timing{Multiplier: m.cfg.RaftMultiplier}, CertLife: m.cfg.CertificateLife, GossipKeyLife: m.cfg.GossipKeyLife, Detail: func() string { return busState(hubs.Load(), m.cfg.Bus) },
+		Autopilot: autopilot, Timing: cluster.Timing{Multiplier: m.cfg.RaftMultiplier, SnapshotBytes: uint64(m.cfg.RaftSnapshotMiB) << 20}, CertLife: m.cfg.CertificateLife, GossipKeyLife: m.cfg.GossipKeyLife, Detail: func() string { return busState(hubs.Load(), m.cfg.Bus) },
 		Warnings: m.warnings, APICertExpires: m.pair.expires, HandleMemberQuery: m.answerMember, Observer: m.metrics.observer(),
 	})
 	if err != nil {
@@ -348,13 +348,15 @@ func (c *core) serve(ctx context.Context, m *server, what string, run func() err
 
 // shutdown hands leadership over and stops the core.
 func (c *core) shutdown(ctx context.Context) error {
-	err := c.cluster.Shutdown(ctx)
-	c.stop()
-	if c.hub != nil {
-		err = errors.Join(err, c.hub.Close())
-	}
-	c.wg.Wait()
-	return err
+	var hubErr error
+	err := c.cluster.ShutdownWith(ctx, func() {
+		c.stop()
+		if c.hub != nil {
+			hubErr = c.hub.Close()
+		}
+		c.wg.Wait()
+	})
+	return errors.Join(err, hubErr)
 }
 
 // notReady returns the handler for a node without a core.

@@ -1,0 +1,133 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/muster-hq/muster/cluster/storage"
+	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/fsm/state/disk"
+)
+
+// SaveCheckpoint is like SaveSnapshot, but creates the directory dir. On the file system of the data directory it
+// takes little time and space, since most of its files are hard links. OpenSnapshotDir reads it.
+func (n *Node) SaveCheckpoint(ctx context.Context, dir string) (state.SnapshotInfo, error) {
+	ctx, cancel := n.deadline(ctx)
+	defer cancel()
+	if _, err := n.catchUp(ctx, 0); err != nil {
+		return state.SnapshotInfo{}, err
+	}
+	c := n.store.Checkpoint()
+	defer c.Release()
+	return c.Info(), c.Save(dir)
+}
+
+// OpenSnapshotDir returns the state in a directory as SaveSnapshot would write it. The directory is a checkpoint or one
+// of raft's snapshots; for any other the error wraps fs.ErrNotExist. Damage is an error of Read.
+func OpenSnapshotDir(dir string) (io.ReadCloser, error) {
+	if state.IsCheckpoint(dir) {
+		return pipe(func(w io.Writer) error { return state.WriteCheckpoint(w, disk.Pebble{}, dir) }), nil
+	}
+	stream, checkpoint := storage.StateOf(dir)
+	f, err := os.Open(stream)
+	if errors.Is(err, fs.ErrNotExist) {
+		_, err = os.Stat(checkpoint)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return pipe(func(w io.Writer) (err error) {
+		if f == nil {
+			err = state.WriteCheckpoint(w, disk.Pebble{}, checkpoint)
+		} else {
+			_, err = io.Copy(w, f)
+			err = errors.Join(err, f.Close())
+		}
+		if err != nil {
+			return err
+		}
+		return storage.VerifySnapshot(dir)
+	}), nil
+}
+
+// pipe returns what write writes. Close waits until write has returned.
+func pipe(write func(io.Writer) error) io.ReadCloser {
+	r, w := io.Pipe()
+	var wg sync.WaitGroup
+	wg.Go(func() { w.CloseWithError(write(w)) })
+	return pipeReader{r, &wg}
+}
+
+type pipeReader struct {
+	*io.PipeReader
+	writer *sync.WaitGroup
+}
+
+// Close makes the writer fail, and waits for it.
+func (p pipeReader) Close() error {
+	defer p.writer.Wait()
+	return p.PipeReader.Close()
+}
+
+// byteCounter counts the bytes that are written to it.
+type byteCounter int64
+
+// Write implements io.Writer.
+func (c *byteCounter) Write(p []byte) (int, error) {
+	*c += byteCounter(len(p))
+	return len(p), nil
+}
+
+// transfers are the checkpoints that a leader sends to followers.
+type transfers struct {
+	running atomic.Int32 // including those that ended within catchUpTime
+
+	mu   sync.Mutex // held while a size is measured
+	dir  string     // the last checkpoint that was measured
+	size int64      // of its stream
+}
+
+// catchUpTime is how long a follower is expected to need the log after it has received a snapshot.
+const catchUpTime = 10 * time.Second
+
+// streamCheckpoint returns the stream of a checkpoint for a follower, and its size. Raft needs that first, so the
+// checkpoint is read twice, which takes no space. If it is damaged, the node stops.
+func (n *Node) streamCheckpoint(dir string) (io.ReadCloser, int64, error) {
+	write := func(w io.Writer) error {
+		n.transfers.running.Add(1)
+		defer time.AfterFunc(catchUpTime, func() { n.transfers.running.Add(-1) })
+		err := state.WriteCheckpoint(checkedStream{check: n.stopped, w: w}, disk.Pebble{}, dir)
+		if errors.Is(err, state.ErrDecode) {
+			n.stateDamaged(fmt.Errorf("%s: %w", dir, err))
+		}
+		return err
+	}
+	t := &n.transfers
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.dir != dir {
+		var size byteCounter
+		if err := write(&size); err != nil {
+			return nil, 0, err
+		}
+		t.dir, t.size = dir, int64(size)
+	}
+	return pipe(write), t.size, nil
+}
+
+// stopped returns an error once the node stops.
+func (n *Node) stopped() error {
+	select {
+	case <-n.done:
+		return errors.New("this node is shutting down")
+	default:
+		return nil
+	}
+}

@@ -1,0 +1,166 @@
+package storage
+
+import (
+	"bufio"
+	"cmp"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/muster-hq/muster/internal/atomicfile"
+)
+
+// Create starts to write a snapshot.
+func (s *Snapshots) Create(version raft.SnapshotVersion, index, term uint64, conf raft.Configuration, confIndex uint64, _ raft.Transport) (raft.SnapshotSink, error) {
+	if version != 1 {
+		return nil, fmt.Errorf("a snapshot of raft's version %d cannot be written", version)
+	}
+	ms := time.Now().UnixMilli()
+	if p := s.newest.Load(); p != nil && p.index == index && p.term == term { // the time decides which is newer
+		ms = max(ms, p.written.UnixMilli()+1)
+	}
+	id := fmt.Sprintf("%d-%d-%d", term, index, ms)
+	k := &sink{store: s, dir: filepath.Join(s.dir, id+tmpSuffix)}
+	k.meta.SnapshotMeta = raft.SnapshotMeta{Version: version, ID: id, Index: index, Term: term, Configuration: conf, ConfigurationIndex: confIndex}
+	if err := MakeDir(k.dir); err != nil {
+		return nil, err
+	}
+	var err error
+	if k.file, err = os.OpenFile(filepath.Join(k.dir, stateFile), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600); err != nil {
+		return nil, errors.Join(fmt.Errorf("writing a snapshot: %w", err), os.RemoveAll(k.dir))
+	}
+	k.out = bufio.NewWriterSize(k.file, 64<<10)
+	return k, nil
+}
+
+// sink writes a snapshot. It is not safe for concurrent use.
+type sink struct {
+	store   *Snapshots
+	dir     string
+	meta    snapshotMeta
+	file    *os.File
+	out     *bufio.Writer
+	flushed int64 // bytes for which beginFlush was called
+	closed  bool
+}
+
+func (k *sink) ID() string { return k.meta.ID }
+
+// CheckpointDir returns a directory that the state machine may create and fill durably, in place of calling Write.
+func (k *sink) CheckpointDir() string { return filepath.Join(k.dir, checkpointDir) }
+
+// Write writes a part of the state.
+func (k *sink) Write(p []byte) (int, error) {
+	k.meta.Sum = crc32.Update(k.meta.Sum, castagnoli, p)
+	n, err := k.out.Write(p)
+	if k.meta.Size += int64(n); err != nil {
+		return n, fmt.Errorf("writing a snapshot: %w", err)
+	}
+	if now := k.meta.Size - int64(k.out.Buffered()); now-k.flushed >= flushEvery {
+		beginFlush(k.file, k.flushed, now-k.flushed)
+		k.flushed = now
+	}
+	return n, nil
+}
+
+// Close finishes the snapshot durably and removes old ones. If it fails, the snapshot is removed.
+func (k *sink) Close() error {
+	if k.closed {
+		return nil
+	}
+	k.closed = true
+	err := k.finish()
+	k.store.mu.Lock()
+	defer k.store.mu.Unlock()
+	if err == nil {
+		err = k.commit()
+	}
+	if err != nil {
+		return errors.Join(fmt.Errorf("writing a snapshot: %w", err), os.RemoveAll(k.dir))
+	}
+	k.store.newest.Store(positionOf(&k.meta)) // raft may use it from now on
+	return k.store.deleteOld()
+}
+
+// commit gives the snapshot its name. It refuses a checkpoint that a snapshot from the leader has overtaken: raft
+// would take it for its last one, and vote as if it lacked the entries between them.
+func (k *sink) commit() error {
+	if p := k.store.newest.Load(); k.meta.Checkpoint && p != nil && cmp.Or(cmp.Compare(k.meta.Term, p.term), cmp.Compare(k.meta.Index, p.index)) < 0 {
+		return fmt.Errorf("the snapshot of entry %d has arrived meanwhile", p.index)
+	}
+	if err := os.Rename(k.dir, strings.TrimSuffix(k.dir, tmpSuffix)); err != nil {
+		return err
+	}
+	return atomicfile.SyncDir(k.store.dir)
+}
+
+// deleteOld deletes all but the newest snapshots, except checkpoints that are open. A stream goes as soon as a
+// checkpoint follows, since it is a second copy of all rows.
+func (s *Snapshots) deleteOld() error {
+	metas, err := s.metas()
+	keep := min(len(metas), snapshotsKept)
+	if keep > 1 && metas[0].Checkpoint && !metas[1].Checkpoint {
+		keep = 1
+	}
+	for _, old := range metas[keep:] {
+		if path := filepath.Join(s.dir, old.ID); s.readers[old.ID] == 0 {
+			err = errors.Join(err, os.Rename(path, path+tmpSuffix), os.RemoveAll(path+tmpSuffix)) // renamed first, so that it is never seen incomplete
+		}
+	}
+	return err
+}
+
+// DirBytes returns the size of the files in a directory without subdirectories.
+func DirBytes(dir string) (sum int64, err error) {
+	files, err := os.ReadDir(dir)
+	for _, f := range files {
+		var info fs.FileInfo
+		if info, err = f.Info(); err != nil {
+			return 0, err
+		}
+		sum += info.Size()
+	}
+	return sum, err
+}
+
+func (k *sink) finish() error {
+	err := k.out.Flush()
+	if err == nil {
+		err = k.file.Sync()
+	}
+	if err = errors.Join(err, k.file.Close()); err != nil {
+		return err
+	}
+	if k.meta.Checkpoint = k.meta.Size == 0; k.meta.Checkpoint {
+		if k.meta.Size, err = DirBytes(k.CheckpointDir()); err != nil {
+			return err
+		}
+		if err := os.Remove(k.file.Name()); err != nil {
+			return err
+		}
+	}
+	text, err := k.meta.encode()
+	if err != nil {
+		return err
+	}
+	return WriteFile(filepath.Join(k.dir, metaFile), text) // also syncs the directory
+}
+
+// Cancel removes the unfinished snapshot.
+func (k *sink) Cancel() error {
+	if k.closed {
+		return nil
+	}
+	k.closed = true
+	if err := errors.Join(k.file.Close(), os.RemoveAll(k.dir)); err != nil {
+		return fmt.Errorf("removing a cancelled snapshot: %w", err)
+	}
+	return nil
+}
