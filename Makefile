@@ -103,6 +103,7 @@ torture: setup build ## faults in clusters for LONG (10m) each, then the tests t
 	@MUSTER_EDIT_SEEDS=1-1000 scripts/gotest -timeout 60m -run RandomEdits ./agent
 	@MUSTER_ROLLOUTS=$(LONG) scripts/gotest -timeout 60m -run RandomSequences ./fsm/rules/rollout
 	@MUSTER_LARGE_HOST=1 scripts/gotest -timeout 60m -tags lab,nomsgpack -run ThousandsOfResources ./internal/lab/machine
+	@MUSTER_ROLLING_UPGRADE=1 scripts/gotest -timeout 60m -tags lab,nomsgpack -run RollingUpgrade ./internal/lab/machine
 	@MUSTER_TORTURE=$(LONG) scripts/gotest -only load -timeout 60m ./internal/lab/torture
 	@MUSTER_BUSY=$(LONG) scripts/gotest -only torture -p 1 -parallel 1 -timeout 60m ./...
 

@@ -217,6 +217,8 @@ type Rollout struct {
 	Reverts     string        `json:"reverts,omitempty"`    // id of the rollout that it undoes
 	ReplacedBy  string        `json:"replacedBy,omitempty"` // id of the rollout that replaced it
 	Actions     []string      `json:"actions"`              // what the reader can do now: pause, resume, cancel, retry, revert
+
+	Orchestration string `json:"orchestration,omitempty"` // name of the orchestration of which it is a run
 }
 
 // RolloutCounts counts hosts by state.

@@ -267,8 +267,8 @@ func orchestrationType() Type {
 		New: func() any { return &Orchestration{} },
 		Command: Command{
 			Noun: "orchestration", Argument: "ORCHESTRATION", Summary: "Orchestrations: operations that hosts do, one host after the other",
-			Example: "  muster rollout orchestration create roll -f roll.yaml -O acme\n  muster rollout orchestration clone roll roll2",
-			Columns: []Column{{"NAME", "name"}, {"OPERATIONS", "applicationsOperations"}, {"GROUPS", "orderedHostGroup"}, {"DESCRIPTION", "description"}},
+			Example: "  muster rollout orchestration create upgrade -f upgrade.yaml -O acme\n  muster rollout orchestration run upgrade --wait",
+			Columns: []Column{{"NAME", "name"}, {"OPERATIONS", "applicationsOperations"}, {"SELECTOR", "query"}, {"GROUPS", "orderedHostGroup"}, {"DESCRIPTION", "description"}},
 			Flags:   []Flag{descriptionFlag()},
 		},
 	}
@@ -293,7 +293,7 @@ func pipelineType() Type {
 		New: func() any { return &Pipeline{} },
 		Command: Command{
 			Noun: "pipeline", Argument: "PIPELINE", Summary: "Pipelines: orchestrations and webhooks, one after the other",
-			Example: "  muster rollout pipeline create release -f release.yaml -O acme",
+			Example: "  muster rollout pipeline create release -f release.yaml -O acme\n  muster rollout pipeline run release --wait",
 			Columns: []Column{{"NAME", "name"}, {"STAGES", "stages"}, {"DESCRIPTION", "description"}},
 			Flags:   []Flag{descriptionFlag()},
 		},

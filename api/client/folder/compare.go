@@ -132,6 +132,9 @@ func fields(local, server *Object) []Field {
 	var out []Field
 	for _, key := range local.Doc.Keys() {
 		a, b := server.plain(key), local.plain(key)
+		if local.whole && isProcedure(local.Type) {
+			a = rewrite(key, a, withoutRanks)
+		}
 		switch {
 		case local.embeds(key) && b != nil:
 			out = append(out, itemFields(key, server.Doc, local)...)
@@ -183,19 +186,15 @@ func newField(f Field, server, folder any) Field {
 	return f
 }
 
-// plain returns a field without what the server adds: an orchestration's host groups are reduced to names, and a driver to its class.
+// plain returns a field without what the server adds: the host groups of an orchestration or a pipeline are reduced to names, and a driver to
+// its class.
 func (o *Object) plain(key string) any {
 	v := o.Doc.Get(key)
 	switch {
 	case o.Type.Name == "platform" && key == "driver":
 		return field(v, "className")
-	case o.Type.Name == "orchestration" && key == "orderedHostGroup":
-		list, _ := v.([]any)
-		var names []any
-		for _, item := range list {
-			names = append(names, field(field(item, "hostGroup"), "name"))
-		}
-		return names
+	case isProcedure(o.Type):
+		return rewrite(key, v, groupsAsNames)
 	}
 	return v
 }

@@ -101,7 +101,10 @@ func (n *node) entry(label string) *node {
 // locate returns the node within n that a message of the model is about: that of its leading path like files[1].mode, or else of what it
 // quotes.
 func (n *node) locate(message string) *node {
-	at := n
+	at, number := n, 0
+	if _, err := fmt.Sscanf(message, "operation %d:", &number); err == nil {
+		message = fmt.Sprintf("applicationsOperations[%d]", number-1)
+	}
 	path := regexp.MustCompile(`^[A-Za-z]+(\[\d+\]|\.[A-Za-z]+)*`).FindString(message)
 	for _, step := range strings.FieldsFunc(path, func(r rune) bool { return strings.ContainsRune(".[]", r) }) {
 		if i, err := strconv.Atoi(step); err == nil && i < len(at.items) {

@@ -69,7 +69,7 @@ func shapeOf(t reflect.Type, template bool) *shape {
 		s.fields = map[string]*shape{}
 		for _, f := range spec.WritableFields(t) {
 			field := shapeOf(f.Type, template)
-			if field.doc, field.enum = f.Doc, f.Values; f.Name == "batch" {
+			if field.doc, field.enum = f.Doc, f.Values; f.Name == "batch" || f.Name == "maxHosts" {
 				field.or = &shape{kind: "integer"}
 			}
 			if t == reflect.TypeFor[model.Pair]() && f.Name == "value" {
@@ -98,6 +98,9 @@ func objectShape(t model.Type) *shape {
 			tags: allTags(),
 			doc:  "Any value, or !hosts SELECTOR, !sealed TEXT, !file PATH, !env NAME, or !setting with fields like generate and schema.",
 		}})
+	}
+	if isProcedure(t) {
+		s.simplifyProcedure()
 	}
 	if t.Name == "role" {
 		s.set("hosts", s.fields["q"])

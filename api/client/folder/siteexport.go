@@ -81,14 +81,8 @@ func (o *Object) siteDocument() *ordered.Object {
 	if o.Type.Name == "role" {
 		from.SetValueForKey("hosts", from.Get("q"))
 	}
-	if o.Type.Name == "orchestration" {
-		groups := []any{}
-		names, _ := o.plain("orderedHostGroup").([]any)
-		for _, name := range names {
-			group, _ := ordered.Decode(model.ToJSON(map[string]any{"hostGroup": map[string]any{"name": name}})) // it is JSON
-			groups = append(groups, group)
-		}
-		from.SetValueForKey("orderedHostGroup", groups)
+	if isProcedure(o.Type) {
+		from = rewrite("", from, groupsAsNames).(*ordered.Object)
 	}
 	doc, settings := stated(from, objectShape(o.Type)).(*ordered.Object), ordered.New()
 	for _, key := range o.Type.Secrets {

@@ -64,7 +64,7 @@ func (r *siteReader) addTranslated(top *node, owner *Object, t model.Type, name 
 		return nil
 	}
 	o, children := newObject(t, owner, name), r.layout.Children(t)
-	o.Doc, o.source, o.whole = ordered.New(), n.at(), slices.Contains([]string{"application", "environment", "role"}, t.Name)
+	o.Doc, o.source, o.whole = ordered.New(), n.at(), isProcedure(t) || slices.Contains([]string{"application", "environment", "role"}, t.Name)
 	o.Doc.SetValueForKey(t.NameField, name)
 	for _, key := range n.keys {
 		switch value := n.get(key); {
@@ -79,8 +79,13 @@ func (r *siteReader) addTranslated(top *node, owner *Object, t model.Type, name 
 			o.Doc.SetValueForKey(key, r.value(value))
 		}
 	}
-	batchAsString(o.Doc)
-	batchAsString(o.Doc.Get("waves"))
+	if isProcedure(t) {
+		r.checkProcedure(top, n)
+		o.Doc = rewrite("", o.Doc, namesAsGroups).(*ordered.Object)
+	}
+	numberAsString(o.Doc, "batch")
+	numberAsString(o.Doc.Get("waves"), "batch")
+	numberAsString(o.Doc.Get("gates"), "maxHosts")
 	if t.Settings {
 		o.Doc.SetValueForKey("settings", r.settings(n.get("settings")))
 	}
@@ -118,10 +123,10 @@ func (r *siteReader) members(t model.Type, n *node) *node {
 	return all
 }
 
-// batchAsString turns a batch that is written as a number into the string that the API takes.
-func batchAsString(v any) {
-	if number, ok := field(v, "batch").(json.Number); ok {
-		v.(*ordered.Object).SetValueForKey("batch", number.String())
+// numberAsString turns a number of hosts into the string that the API takes, since that may also be a percentage.
+func numberAsString(v any, key string) {
+	if number, ok := field(v, key).(json.Number); ok {
+		v.(*ordered.Object).SetValueForKey(key, number.String())
 	}
 }
 

@@ -133,6 +133,9 @@ func (v Viewer) describe(all, s status) model.Rollout {
 	if len(s.rows) == len(all.rows) {
 		doc.Query = s.Query
 	}
+	if s.Orchestration != nil {
+		doc.Orchestration = s.Orchestration.Name
+	}
 	if s.Reverts {
 		doc.Reverts = s.Replaces
 	}

@@ -1,8 +1,8 @@
 import { html, signal, useEffect, useState } from "../vendor/preact.js";
-import { orgPath, send } from "../api.js";
+import { ApiError, orgPath, send } from "../api.js";
 import { finished, inWords, onChanges } from "../fleet.js";
 import { useData } from "../live.js";
-import { orgURL, pathname } from "../router.js";
+import { navigate, orgURL, pathname } from "../router.js";
 import { count, number, sentence } from "../text.js";
 import { Icon } from "./icon.js";
 import { ProgressBar } from "./status.js";
@@ -36,11 +36,20 @@ export function notify(text, org = "", id = "") {
   announce("notification", text);
 }
 
-/** write sends a request. If it causes a rollout, a notification with the title shows the progress. */
+/**
+ * write sends a request. If it causes a rollout, a notification with the title shows the progress.
+ * If the server only stores it, for approval or for later, write opens that request and throws, so that no caller takes it for done.
+ */
 export async function write(request, title = "") {
-  const answer = await send(request);
+  const Prefer = ["respond-async", request.headers?.Prefer].filter(Boolean).join(", ");
+  const answer = await send({ ...request, headers: { ...request.headers, Prefer } });
+  const org = decodeURIComponent(request.path.split(/[/?]/)[2]);
+  if (answer.status === 202 && answer.data?.reasons) {
+    navigate(orgURL(org, "requests", answer.data.id));
+    throw new ApiError(202, ["nothing has changed yet"]);
+  }
   const rollout = answer.headers.get("X-Muster-Rollout");
-  if (rollout) notify(title, decodeURIComponent(request.path.split(/[/?]/)[2]), rollout);
+  if (rollout) notify(title, org, rollout);
   return answer;
 }
 

@@ -90,6 +90,15 @@ function groupsOf(plan) {
   return groups.filter((group) => group.tasks.length > 0).sort((a, b) => fails(b) - fails(a) || b.hosts.length - a.hosts.length);
 }
 
+/** turnsOf returns what an orchestration or a pipeline does on each host, in the order of their turns. */
+function turnsOf(plan) {
+  const task = ({ title, command, reason, error }) => ({ description: command ? `${title}: ${command}` : title, note: reason, error });
+  return (plan.operations ?? []).map(({ step, host, webhook, operations }) => ({
+    hosts: [[step?.replace("/", ", "), host && `Turn of ${host.split("/")[1]}`].filter(Boolean).join(": ")],
+    tasks: webhook ? [{ description: `Call webhook ${webhook}` }] : (operations ?? []).map(task),
+  }));
+}
+
 /** affectedHosts returns the number of hosts on which a plan acts. An action may change hosts without steps, as a move does. */
 export function affectedHosts(plan) {
   const spared = [...(plan.skipped ?? []), ...(plan.refused ?? [])].flatMap((group) => group.hosts);
@@ -132,13 +141,14 @@ export function Plan({ plan }) {
     return html`<div class="plan"><p class="muted">This request takes effect at once. The server cannot preview it.</p></div>`;
   const hosts = affectedHosts(plan);
   const effect = plan.effect ?? "will change";
-  const groups = groupsOf(plan);
+  const groups = [...turnsOf(plan), ...groupsOf(plan)];
   const risks = new Set(plan.hosts?.flatMap((host) => host.changes ?? []).flatMap((change) => change.risk ?? []));
   const warnings = Map.groupBy(plan.hosts?.flatMap(warningsOf) ?? [], (host) => host.warning);
   const exception = (kind, word) => (group) => html`<p class=${kind}>${word} ${hostNames(group.hosts)}: ${group.reason}</p>`;
   return html`
     <div class="plan">
       <p role="status"><strong>Plan: ${hosts ? `${count(hosts, "host")} ${effect}` : `no host ${effect}`}</strong></p>
+      ${plan.gates?.map((reason) => html`<p class="differs">This will wait: ${reason}</p>`)}
       ${groups.length === 0 && html`<p class="muted">${objectsText(plan.objects ?? [])}</p>`}
       ${plan.refused?.map(exception("removed", "Would fail on"))} ${plan.skipped?.map(exception("muted", "Skips"))}
       ${plan.warnings?.map((warning) => html`<p class="differs">Selector: ${warning}</p>`)}

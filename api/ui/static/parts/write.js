@@ -11,7 +11,7 @@ import { write } from "./notification.js";
 import { affectedHosts, Plan, usePlan } from "./plan.js";
 
 /** Waves edits how a rollout reaches many hosts. planned is what the server would do, which includes the organization's default. */
-function Waves({ waves, planned = /** @type {Record<string, string>} */ ({}), onChange }) {
+function Waves({ waves, planned = /** @type {Record<string, string>} */ ({}), gated, onChange }) {
   const field = (name, label, placeholder) => html`
     <${Field} label=${label} placeholder=${placeholder} value=${waves[name] ?? ""} onInput=${(text) => onChange({ ...waves, [name]: text })} />
   `;
@@ -22,6 +22,8 @@ function Waves({ waves, planned = /** @type {Record<string, string>} */ ({}), on
     planned.maxFailures && `stop after ${planned.maxFailures} failed`,
     planned.check && "with a check",
     planned.soak && `soak for ${planned.soak}`,
+    waves.at && `at ${waves.at}`,
+    waves.emergency && "as an emergency",
   ];
   return html`
     <details class="waves">
@@ -34,6 +36,10 @@ function Waves({ waves, planned = /** @type {Record<string, string>} */ ({}), on
       <div class="fields">
         ${maySomewhere("secrets", organization.value) && field("check", "Check", "command that must succeed")}
         ${field("soak", "Soak", "time to watch a host, like 10m")}
+      </div>
+      <div class="fields">
+        ${field("at", "Run later, at", "sat 02:00 Europe/Brussels")}
+        ${gated && field("emergency", "Emergency", "reason to pass the gates")}
       </div>
     </details>
   `;
@@ -96,8 +102,10 @@ export function WriteForm({
   };
 
   const atFields = fields && (failure ?? error)?.status === 400 ? (failure ?? error).messages : undefined;
-  const offersWaves = !noWaves && ((plan && affectedHosts(plan) > (checked ? 0 : 1)) || Object.keys(waves).length > 0);
-  const waveFlags = { batch: waves.batch, "max-failures": waves.max_failures, canary: waves.canary, check: waves.check, soak: waves.soak };
+  const waits = plan?.gates?.length > 0;
+  const offersWaves = !noWaves && ((plan && affectedHosts(plan) > (checked ? 0 : 1)) || waits || Object.keys(waves).length > 0);
+  const gated = (waits || "emergency" in waves) && maySomewhere("manage", organization.value);
+  const waveFlags = Object.fromEntries(Object.entries(waves).map(([name, value]) => [name.replace("_", "-"), value]));
   return html`
     <form class="write" onSubmit=${onSubmit}>
       <div class="write-body" aria-busy=${Boolean(request) && !current}>
@@ -108,7 +116,7 @@ export function WriteForm({
         ${request && !plan && !current ? html`<div class="plan"><p class="muted">Computing the plan</p></div>` : html`<${Plan} plan=${plan && { ...plan, ...(known?.hosts && plan.hosts.length > 0 ? {} : known) }} />`}
       </div>
       <${ErrorMessage} error=${!atFields && (failure ?? error)} />
-      ${offersWaves && html`<${Waves} waves=${waves} planned=${plan?.waves} onChange=${setWaves} />`}
+      ${offersWaves && html`<${Waves} waves=${waves} planned=${plan?.waves} gated=${gated} onChange=${setWaves} />`}
       ${request && command && html`<details><summary>Command line</summary><${CommandLine} text=${withFlags(command, waveFlags)} /></details>`}
       <div class="form-footer">
         <button class="btn primary ${danger ? "danger" : ""}" aria-disabled=${!ready} data-saving=${saving ? "Saving" : undefined}>

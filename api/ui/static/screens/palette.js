@@ -32,8 +32,6 @@ export function resultURL({ type, name, path }) {
       return withQuery(orgURL(org, collection, owner, "files"), { file: name });
     case "notification":
       return orgURL(org, "channels", name);
-    case "orchestration":
-      return undefined;
     default:
       return orgURL(org, collection, owner, below);
   }

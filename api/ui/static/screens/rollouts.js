@@ -5,7 +5,8 @@ import { useData } from "../live.js";
 import { orgURL, param, urlWith } from "../router.js";
 import { command, count, number, sentence } from "../text.js";
 import { List } from "../parts/list.js";
-import { EmptyState, Page } from "../parts/page.js";
+import { EmptyState } from "../parts/page.js";
+import { RolloutsPage } from "../parts/rollout-tabs.js";
 import { ProgressBar, Status } from "../parts/status.js";
 import { Time } from "../parts/time.js";
 
@@ -66,7 +67,7 @@ export default function Rollouts({ org }) {
       ? html`<button class="more" onClick=${() => setLimit(maxLimit)}>Show older rollouts</button>`
       : html`<a class="more" href=${urlWith({ cursor: source.data?.cursor })}>Go to older rollouts</a>`;
   return html`
-    <${Page} title="Rollouts" note=${open.length > 0 && `${number(open.length)} open`} command=${command("rollout", "list", { org })} />
+    <${RolloutsPage} org=${org} tab="rollouts" note=${open.length > 0 && `${number(open.length)} open`} command=${command("rollout", "list", { org })} />
     <${List} source=${source} rows=${rows} columns=${columnsOf(org)} noun="rollout" empty=${empty}>${source.data?.cursor && older}<//>
   `;
 }

@@ -10,6 +10,7 @@ import { formOf } from "../schema.js";
 import { may } from "../session.js";
 import { command, count } from "../text.js";
 import { openEdit, useDocument } from "../parts/edit-form.js";
+import { editGates, gatesTexts } from "../parts/gates.js";
 import { LevelSettings, SettingButtons, settingText } from "../parts/level-settings.js";
 import { Menu } from "../parts/menu.js";
 import { addNamed, namedActions } from "../parts/named.js";
@@ -136,7 +137,7 @@ export default function Settings({ org }) {
     return html`<${Page} title="Settings" />${all.data && html`<${EmptyState} text="Open a host to see its settings." />`}`;
   }
   const { kind, name } = level;
-  const { hosts, waves } = { environment: environments, hostgroup: groups }[kind]?.find((object) => object.name === name) ?? {};
+  const { hosts, waves, gates } = { environment: environments, hostgroup: groups }[kind]?.find((object) => object.name === name) ?? {};
   const typeName = kind === "environment" && hosts?.length > 10 ? name : "";
   const actions = namedActions({
     org,
@@ -147,10 +148,13 @@ export default function Settings({ org }) {
     clones: kind === "environment" && may("operate", org),
   });
   if (kind === "environment") actions.splice(1, 0, { label: "Waves", run: () => editWaves(org, level), refused: "" });
+  if (kind === "environment" && may("manage", org, name))
+    actions.splice(2, 0, { label: "Gates", run: () => editGates(org, level), refused: "" });
   const note = html`
     <span class="muted">${level.label} ${name}</span>
     ${hosts && html`<a class="link" href=${hostsURL(org, term(kind, name))}>${count(hosts.length, "host")}</a>`}
     ${waves && html`<span class="tag" title="How a write reaches the hosts of this environment">${wavesText(waves)}</span>`}
+    ${gatesTexts(gates ?? {}).map((text) => html`<span class="tag">${text}</span>`)}
     ${kind === "role" && html`<a class="link" href=${hostsURL(org, term(kind, name))}>Its hosts</a>`}
   `;
   return html`

@@ -7,6 +7,7 @@ import { command, sentence } from "../text.js";
 import { useAllowed } from "../parts/allowed.js";
 import { ErrorMessage } from "../parts/error.js";
 import { Field } from "../parts/field.js";
+import { write } from "../parts/notification.js";
 import { Card, EmptyState, Page } from "../parts/page.js";
 import { Status } from "../parts/status.js";
 import { maxSize, openTerminal } from "../parts/terminal.js";
@@ -70,7 +71,7 @@ function useTerminal(element, onRelease) {
   return terminal;
 }
 
-function Shell({ path, account, refused }) {
+function Shell({ path, account, refused, requestAccess }) {
   const [element, button, disconnect] = [useRef(null), useRef(null), useRef(undefined)];
   const terminal = useTerminal(element, () => button.current.focus());
   const [{ state, end }, set] = useState({ state: "closed", end: undefined });
@@ -98,10 +99,12 @@ function Shell({ path, account, refused }) {
     disconnect.current = connect(terminal, withQuery(path, { account }), () => set({ state: "open" }), ended);
   }
   const [kind, word] = { closed: ["none", "Not connected"], opening: ["running", "Connecting"], open: ["ok", "Connected"] }[state];
+  const ask = () => requestAccess().catch((error) => set({ state: "closed", end: { text: error.message, failed: true } }));
   const hint = closed ? "What the terminal shows is recorded." : "Ctrl Alt Shift releases the keyboard.";
   return html`
     ${refused && closed && html`<p class="notice drift">${refused}</p>`}
     <${ErrorMessage} error=${end?.failed && end.text} />
+    ${end?.failed && /approv/.test(end.text) && html`<p><button class="btn" onClick=${ask}>Ask for approval</button></p>`}
     <${Card} class="consoles">
       <form class="form-footer controls" onSubmit=${submit}>
         <${Field} label="Account" value=${param("account")} placeholder="root" disabled=${!closed} autocapitalize="off" spellcheck=${false}
@@ -123,12 +126,13 @@ export default function HostTerminal({ org, env, host }) {
   const account = param("account") || "root";
   const path = hostPath(org, env, host);
   const { refusal } = useAllowed(org, env, host);
+  const requestAccess = () => write({ method: "PUT", path: `${path}/ssh/_request` });
   return html`
     <${Page} title="Terminal" note=${host} command=${command("ssh", `${account}@${host}`, { org, env })}
       crumbs=${[{ label: host, href: hostURL(org, env, host) }]} />
     ${
       may("secrets", org, env, host)
-        ? html`<${Shell} path="${path}/terminal" account=${account} refused=${refusal("sessions")} />`
+        ? html`<${Shell} path="${path}/terminal" account=${account} refused=${refusal("sessions")} requestAccess=${requestAccess} />`
         : html`<${Card}><${EmptyState} text="A terminal needs the group users or admin at this host." /><//>`
     }
   `;

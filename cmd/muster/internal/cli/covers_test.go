@@ -16,7 +16,14 @@ import (
 // uncovered returns the operations without a command, with the reason.
 func uncovered() map[string]string {
 	const update = "the same address and method as update, which renames, too"
+	const stages = "muster rollout pipeline create, update and edit write the whole pipeline"
+	const ofRollout = "a run is a rollout: muster rollout pause, resume and cancel"
 	return map[string]string{
+		"pipelines.stages.list": stages, "pipelines.stages.create": stages, "pipelines.stages.show": stages, "pipelines.stages.update": stages,
+		"pipelines.stages.delete": stages, "pipelines.stages.steps.list": stages, "pipelines.stages.steps.create": stages,
+		"pipelines.stages.steps.show": stages, "pipelines.stages.steps.update": stages, "pipelines.stages.steps.delete": stages,
+		"orchestrations.contexts.pause": ofRollout, "orchestrations.contexts.resume": ofRollout, "orchestrations.contexts.cancel": ofRollout,
+
 		"organizations.rename": update, "environments.rename": update, "hosts.rename": update, "platforms.rename": update,
 		"distributions.rename": update, "applications.rename": update,
 		"account.verify":                    "how the published client logs in; muster login begins a session instead",
@@ -106,6 +113,7 @@ func commandLines(file string) map[string]string {
 	lines["hosts.list"] += " -o json" // tables have the status, from fleet.hosts.list
 	lines["hosts.show"] += " -o json"
 	nounLines(lines, "orchestrations.handlers", "rollout orchestration handler --orchestration o", all)
+	runLines(lines)
 	nounLines(lines, "applications.rpmmodules", "application module --application a", all)
 	nounLines(lines, "applications.gits", "application git --application a", all)
 	nounLines(lines, "flavors", "distribution flavor", "list show")
@@ -179,7 +187,7 @@ func hostLines(lines map[string]string, file string) {
 		"host.applications.services.restart": "service restart h a s", "host.applications.services.update": "service update h a s",
 		"host.applications.services.enable": "service enable h a s", "host.applications.services.disable": "service disable h a s",
 		"host.applications.packages.install": "package install h a p", "host.applications.packages.update": "package update h a p",
-		"host.timeline.show": "timeline h", "hosts.pause": "pause h", "hosts.resume": "resume h", "host.orchestrations.list": "orchestrations h",
+		"host.timeline.show": "timeline h", "hosts.pause": "pause h", "hosts.resume": "resume h",
 		"host.compliance.rebuild": "reapply h", "hosts.patch": "patch h", "hosts.reboot": "reboot h",
 	} {
 		lines[row] = "muster host " + line + " -E e"
@@ -256,6 +264,20 @@ func siteLines(lines map[string]string, file string) {
 	} {
 		lines[row] = "muster " + line
 	}
+}
+
+func runLines(lines map[string]string) {
+	nounLines(lines, "pipelines", "rollout pipeline", "list show create update delete clone")
+	for _, noun := range []string{"orchestration", "pipeline"} {
+		for row, line := range map[string]string{"run": "run x", "contexts.list": "runs x", "contexts.show": "runs x y", "contexts.restart": "continue x y"} {
+			lines[noun+"s."+row] = "muster rollout " + noun + " " + line
+		}
+	}
+	for _, verb := range []string{"pause", "resume", "cancel"} {
+		lines["pipelines.contexts."+verb] = "muster rollout pipeline " + verb + " x y"
+	}
+	lines["host.orchestrations.run"] = "muster rollout orchestration run x --host e/h"
+	lines["host.orchestrations.list"] = "muster rollout orchestration list --host e/h"
 }
 
 func inventoryLines(lines map[string]string) {

@@ -106,6 +106,8 @@ func (n noun) extend(c *command) {
 		c.use = "operation"
 		c.sub = append(c.sub, command{use: "delete " + name, short: "Stop trying to destroy a machine; it may continue to exist", route: "machines.delete"},
 			command{use: "retry " + name, short: "Retry immediately", route: "machines.retry"})
+	case "orchestration", "pipeline":
+		c.sub = append(c.sub, n.runCommands()...)
 	case "invitation":
 		c.sub = append(c.sub, command{use: "confirm " + name, short: "Add a user to the groups, whose account is newer than the invitation", route: "invitations.confirm"})
 	case "quota":

@@ -24,7 +24,7 @@ func helpGroups() map[string][]helpGroup {
 			{"Nodes", "server cluster"},
 		},
 		"muster host": {
-			{"Look", "list show logs session timeline count trend render link orchestrations"},
+			{"Look", "list show logs session timeline count trend render link"},
 			{"Act", "install uninstall reapply patch reboot run-handler pause resume service package"},
 			{"Pending machines", "accept reject"},
 			{"Describe", "create update edit clone label move delete application platform distribution role group"},

@@ -64,7 +64,6 @@ func hostCommands() []command {
 		}},
 		{use: "render HOST APPLICATION FILE", short: "Print a file as it is written on the host", route: "host.applications.files.show", raw: true},
 		link("HOST APPLICATION FILE", "host.applications.files.link.show"),
-		{use: "orchestrations HOST", short: "List the orchestrations that it is in", route: "host.orchestrations.list", list: true, columns: columns("NAME", "name")},
 		attachment("platform", "PLATFORM"), attachment("distribution", "DISTRIBUTION"),
 		hostApplicationCommand(), hostLabel(), timelineCommand(), typeCommand("role", "environment"), typeCommand("hostgroup", "environment"),
 	}

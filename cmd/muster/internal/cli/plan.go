@@ -112,6 +112,7 @@ func writePlanHosts(b *strings.Builder, p *model.Plan) {
 	for _, groups := range groupsBy(p.Groups, stepsOf) {
 		writePlanGroups(b, groups, p.Hosts)
 	}
+	writePlanOperations(b, p.Operations)
 	for _, g := range p.Skipped {
 		fmt.Fprintf(b, "\n%s: skipped, %s\n", someHosts(g.Hosts), oneLine(g.Reason))
 	}

@@ -1,0 +1,127 @@
+package folder
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/ordered"
+)
+
+// isProcedure reports whether a type is that of orchestrations or pipelines. A site writes their lists in order, without numbers, and their
+// host groups as names.
+func isProcedure(t model.Type) bool { return t.Name == "orchestration" || t.Name == "pipeline" }
+
+func isGroupList(key string) bool { return key == "orderedHostGroup" || key == "orderedHostGroups" }
+
+func isRank(key string) bool { return key == "position" || key == "order" }
+
+// simplifyProcedure changes the shape of an orchestration or a pipeline to what a site writes.
+func (s *shape) simplifyProcedure() {
+	if s.item != nil {
+		s.item.simplifyProcedure()
+	}
+	for _, key := range slices.Clone(s.keys) {
+		switch {
+		case isRank(key):
+			s.remove(key)
+		case isGroupList(key):
+			s.fields[key].item = &shape{kind: "string", doc: "The name of a host group."}
+		default:
+			s.fields[key].simplifyProcedure()
+		}
+	}
+}
+
+// rewrite returns a copy of the value of a key, in which change has replaced the value of each key at any depth. Nil removes a key.
+func rewrite(key string, v any, change func(key string, v any) any) any {
+	switch v := change(key, v).(type) {
+	case []any:
+		out := make([]any, len(v))
+		for i := range v {
+			out[i] = rewrite("", v[i], change)
+		}
+		return out
+	case *ordered.Object:
+		out := ordered.New()
+		for _, key := range v.Keys() {
+			if value := rewrite(key, v.Get(key), change); value != nil {
+				out.SetValueForKey(key, value)
+			}
+		}
+		return out
+	default:
+		return v
+	}
+}
+
+// groupsAsNames is a change for rewrite that reduces host groups to their names.
+func groupsAsNames(key string, v any) any {
+	list, ok := v.([]any)
+	if !ok || !isGroupList(key) {
+		return v
+	}
+	names := make([]any, len(list))
+	for i, item := range list {
+		names[i] = field(field(item, "hostGroup"), "name")
+	}
+	return names
+}
+
+// namesAsGroups is the reverse of groupsAsNames.
+func namesAsGroups(key string, v any) any {
+	names, ok := v.([]any)
+	if !ok || !isGroupList(key) {
+		return v
+	}
+	list := make([]any, len(names))
+	for i, name := range names {
+		list[i], _ = ordered.Decode(model.ToJSON(map[string]any{"hostGroup": map[string]any{"name": name}})) // it is JSON
+	}
+	return list
+}
+
+// withoutRanks is a change for rewrite that removes the numbers by which the server has sorted a list.
+func withoutRanks(key string, v any) any {
+	if isRank(key) {
+		return nil
+	}
+	return v
+}
+
+// checkProcedure reports the objects that an orchestration or a pipeline names and that the site lacks, and a wrong selector.
+func (r *siteReader) checkProcedure(top, n *node) {
+	for _, item := range n.items {
+		r.checkProcedure(top, item)
+	}
+	for _, key := range n.keys {
+		switch value := n.fields[key]; {
+		case key == "handlers", value.kind == "null", value.kind == "string" && value.text() == "":
+		case key == "query":
+			r.checkSelector(value, value.text())
+		case key == "application", key == "orchestration", key == "webhook":
+			r.checkNamed(top, value, key, value.text())
+		case key == "host":
+			if env, _, ok := strings.Cut(value.text(), "/"); ok {
+				r.checkNamed(top, value, "environment", env)
+			} else {
+				r.add(value, "host: write %.80q as ENVIRONMENT/HOST", value.text())
+			}
+		case isGroupList(key):
+			for _, group := range value.items {
+				r.checkNamed(top, group, "hostgroup", group.text())
+			}
+		default:
+			r.checkProcedure(top, value)
+		}
+	}
+}
+
+// checkNamed reports if the site has no object of a type with a name.
+func (r *siteReader) checkNamed(top, at *node, typeName, name string) {
+	t, _ := model.TypeNamed(typeName)
+	if all := cmp.Or(top.get(t.Path), &node{}); all.fields[name] == nil {
+		r.add(at, "the site has no %s %.80q: %s", t.Title, name, chooseOrAdd(name, all.keys, t.Path))
+	}
+}

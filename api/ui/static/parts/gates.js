@@ -1,0 +1,44 @@
+// The gates of an environment.
+import { formOf, textField } from "../schema.js";
+import { command, count } from "../text.js";
+import { openEdit } from "./edit-form.js";
+
+/** gatesTexts describes each gate for people. @param {import("../../types.js").Gates} gates */
+export function gatesTexts({ approvalAbove, maxHosts, windows } = {}) {
+  const texts = [
+    approvalAbove === 0 && "Approval for every change",
+    approvalAbove > 0 && `Approval above ${count(approvalAbove, "host")}`,
+    maxHosts && `At most ${maxHosts} in progress`,
+    ...(windows ?? []).map((window) => `Window ${window}`),
+  ];
+  return texts.filter(Boolean);
+}
+
+const fields = {
+  approvalAbove: {
+    type: "integer",
+    minimum: 0,
+    pretty: "Approval above",
+    description:
+      "A second person must approve once somebody changes more hosts within an hour. 0 also covers sessions. Empty for no approval.",
+  },
+  maxHosts: textField("Hosts in progress", { description: "The most at a time, across all rollouts: 5 or 25%." }),
+  windows: {
+    type: "array",
+    items: { type: "string" },
+    pretty: "Windows",
+    description: "No wave begins outside of them. One per line: sat 02:00-06:00 Europe/Brussels.",
+  },
+};
+
+/** editGates opens the form for the gates of an environment. */
+export function editGates(org, { name, path }) {
+  openEdit({
+    title: `Gates of ${name}`,
+    path,
+    schema: formOf(fields),
+    pick: ({ gates }) => gates ?? {},
+    toRequest: (gates) => ({ body: { gates } }),
+    command: command("environment", "edit", name, { org }),
+  });
+}

@@ -1,0 +1,20 @@
+// The header that rollouts share with requests, orchestrations and pipelines.
+import { html } from "../vendor/preact.js";
+import { orgPath, withQuery } from "../api.js";
+import { useData } from "../live.js";
+import { orgURL } from "../router.js";
+import { may } from "../session.js";
+import { sentence } from "../text.js";
+import { Page, Tabs } from "./page.js";
+
+/** The options of useData for requests. */
+export const onRequests = { on: ["storedrequest"] };
+
+/** RolloutsPage is the header of a tab. It counts the requests that wait for approval. */
+export function RolloutsPage({ org, tab, ...page }) {
+  const waiting = useData(withQuery(orgPath(org, "requests", ""), { state: "waiting" }), onRequests).data?.items.length;
+  const badges = { requests: waiting > 0 && html` <span class="tag drift">${waiting} waiting</span>` };
+  const ids = ["rollouts", "requests", ...(may("read", org) ? ["orchestrations", "pipelines"] : [])];
+  const tabs = ids.map((id) => ({ id, label: sentence(id), href: orgURL(org, id), badge: badges[id] }));
+  return html`<${Page} title=${sentence(tab)} ...${page} /><${Tabs} tabs=${tabs} current=${tab} />`;
+}

@@ -1,0 +1,125 @@
+// The writes that wait for approval or for their time.
+import { html } from "../vendor/preact.js";
+import { orgPath } from "../api.js";
+import { inWords } from "../fleet.js";
+import { useData } from "../live.js";
+import { orgURL } from "../router.js";
+import { command, number, sentence, shellWord } from "../text.js";
+import { button, textColumn, timeColumn } from "../parts/admin.js";
+import { openDirectForm } from "../parts/admin-form.js";
+import { ErrorMessage } from "../parts/error.js";
+import { List } from "../parts/list.js";
+import { write } from "../parts/notification.js";
+import { Card, EmptyState, Facts, Page } from "../parts/page.js";
+import { Plan } from "../parts/plan.js";
+import { onRequests, RolloutsPage } from "../parts/rollout-tabs.js";
+import { Status, StatusTag } from "../parts/status.js";
+import { Time } from "../parts/time.js";
+
+const stateKind = ({ state }) => ({ waiting: "drift", scheduled: "pending", done: "ok", failed: "error" })[state] ?? "none";
+const stateText = ({ state }) => ({ waiting: "Waits for approval", done: "Carried out" })[state] ?? sentence(state);
+const isOpen = ({ state }) => state === "waiting" || state === "scheduled";
+
+const columnsOf = (org) => [
+  {
+    title: "State",
+    width: 170,
+    facet: true,
+    value: stateText,
+    cell: (row) => html`<${Status} kind=${stateKind(row)}>${stateText(row)}<//>`,
+  },
+  { title: "Request", class: "truncate wide", value: (row) => inWords(row.description), href: (row) => orgURL(org, "requests", row.id) },
+  textColumn("Hosts", "hosts", { class: "num muted optional", width: 76 }),
+  textColumn("Environment", "environments", { class: "muted truncate optional", width: 120, facet: true }),
+  textColumn("By", "actor", { class: "muted truncate optional", width: 120, facet: true }),
+  { ...timeColumn("Created", "created"), class: "muted nowrap optional", width: 110 },
+];
+
+function All({ org }) {
+  const source = useData(orgPath(org, "requests", ""), onRequests);
+  const rows = source.data?.items.toSorted((a, b) => Number(isOpen(b)) - Number(isOpen(a)));
+  const empty = html`<${EmptyState} text="A write waits here if a gate of its environment needs approval, or if it has a time." />`;
+  return html`
+    <${RolloutsPage} org=${org} tab="requests" command=${command("rollout", "requests", { org })} />
+    <${List} source=${source} rows=${rows} columns=${columnsOf(org)} noun="request" empty=${empty} />
+  `;
+}
+
+const decisions = {
+  approve: {
+    label: "Approve",
+    text: "It is carried out with the rights of its author, and only if its plan is still the one on this page.",
+  },
+  reject: {
+    label: "Reject",
+    danger: true,
+    text: "Nothing of it is carried out.",
+    fields: { reason: { type: "string", pretty: "Reason" } },
+  },
+  withdraw: { label: "Withdraw", danger: true, text: "Nothing of it is carried out." },
+};
+
+/** decide needs no dry run, since the page shows the plan. */
+function decide(org, request, action) {
+  const { label, text, fields } = decisions[action];
+  openDirectForm({
+    title: `${label}: ${inWords(request.description)}`,
+    verb: label,
+    fields,
+    children: html`<p>${text}</p>`,
+    command: command("rollout", action, request.id, { org }),
+    submit: (query) => write({ method: "PUT", path: orgPath(org, "requests", request.id, `_${action}`), query }),
+  });
+}
+
+/** Command shows what a request runs on its hosts, which no step of the plan has in full. */
+function Command({ command: { argv = [], script, as } }) {
+  const text = [argv.map(shellWord).join(" "), script].filter(Boolean).join("\n\n");
+  return html`
+    <${Card} title="Command" note="as ${as || "root"}"><pre class="code" tabindex="0" role="group" aria-label="Command">${text}</pre><//>
+  `;
+}
+
+function One({ org, id }) {
+  const { data: request, error } = useData(orgPath(org, "requests", id));
+  const time = (value) => value && html`<${Time} value=${value} />`;
+  const offered = (request?.actions ?? []).filter((action) => action !== "approve" || !request.planError);
+  const actions = offered.map((action) => ({ ...decisions[action], run: () => decide(org, request, action) }));
+  const header = html`
+    <${Page} title=${inWords(request?.description) || "Request"} crumbs=${[{ label: "Requests", href: orgURL(org, "requests") }]}
+      note=${request && html`<${StatusTag} kind=${stateKind(request)}>${stateText(request)}<//>`} command=${command("rollout", "requests", id, { org })}>
+      ${actions.map((action) => button(action, action.danger ? "" : "primary"))}
+    <//>
+    <${ErrorMessage} error=${error} />
+  `;
+  const facts = request && [
+    ["By", request.actor],
+    ["Created", time(request.created)],
+    ["Environments", request.environments?.join(", ")],
+    ["Hosts", number(request.hosts)],
+    ["Runs at", request.at && new Date(request.at).toLocaleString("en-GB", { dateStyle: "medium", timeStyle: "long" })],
+    isOpen(request) ? ["Expires", time(request.expires)] : ["Ended", time(request.ended)],
+    ["Approved by", request.approver],
+    ["Result", request.rollout && html`<a class="link" href=${orgURL(org, "rollouts", request.rollout)}>View rollout</a>`],
+  ];
+  return html`
+    ${header}
+    ${
+      request &&
+      html`
+      <${Facts} items=${facts} />
+      ${isOpen(request) && html`<p class="notice drift" role="status">Nothing has changed yet. ${sentence(request.reasons?.join("; "))}</p>`}
+      <${ErrorMessage} error=${request.error || request.planError} />
+      <div class="stack">
+        ${request.command && html`<${Command} command=${request.command} />`}
+        ${request.plan && html`<${Card} title="What it does"><div class="padded"><${Plan} plan=${{ ...request.plan, gates: [] }} /></div><//>`}
+      </div>
+    `
+    }
+  `;
+}
+
+/** Requests lists the stored writes, or shows one with its plan. */
+export default function Requests(props) {
+  return html`<${props.id ? One : All} ...${props} />`;
+}

@@ -1,0 +1,93 @@
+package cli
+
+import (
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+const proceduresFile = `hostgroups:
+  first: {hosts: [{environment: Dev, host: h00}]}
+  second: {}
+webhooks:
+  tests: {method: POST, protocol: HTTPS, serverName: ci.example.org, authenticationMethod: NO_AUTH}
+orchestrations:
+  roll:
+    orderedHostGroup: [second, first]
+    waves: {batch: 2}
+    applicationsOperations:
+      - {action: command, host: Dev/h00, argv: [echo, "${_host.name}"]}
+      - {action: patch, reboot: if-needed, security: false}
+      - {application: web, serviceAction: {name: nginx, action: restart}}
+    handlers: {on-port: {triggers: [port]}}
+pipelines:
+  release:
+    stages:
+      - name: one
+        steps: [{name: a, orchestration: roll, orderedHostGroups: [first]}, {name: b, webhook: tests}]
+      - name: two
+        steps: [{name: c, orchestration: roll}]
+`
+
+func TestSiteHasOrchestrationsAndPipelinesAsAWhole(t *testing.T) {
+	t.Parallel()
+	e := newShell(t).writeSite("muster.yaml", shopFile+proceduresFile)
+	e.ok("apply -f " + e.folder)
+	e.unchanged()
+	for _, edit := range [][3]string{ // the text, its replacement, and what the server then lacks
+		{", reboot: if-needed", "", "if-needed"},
+		{"    waves: {batch: 2}\n", "", "batch"},
+		{", orderedHostGroups: [first]", "", "orderedHostGroups"},
+		{"    orderedHostGroup: [second, first]\n", "    query: app:web\n", "second"},
+		{"      - name: two\n        steps: [{name: c, orchestration: roll}]\n", "", "two"},
+	} {
+		shown := func() string {
+			return e.ok("rollout orchestration show roll -o json") + e.ok("rollout pipeline show release -o json")
+		}
+		before := shown()
+		copied := exported{e.shell, t.TempDir()}
+		e.ok("export --site " + copied.folder)
+		copied.unchanged()
+		e.edit("muster.yaml", edit[0], edit[1])
+		e.expect("diff --detailed-exitcode "+e.folder, exitDifferences, "")
+		e.ok("apply -f " + e.folder)
+		if e.unchanged(); !strings.Contains(before, edit[2]) || strings.Contains(shown(), edit[2]) {
+			t.Errorf("%s was not removed: %s", edit[2], shown())
+		}
+	}
+	e.writeSite()
+	e.ok("apply --prune -f " + e.folder)
+	e.unchanged()
+	if got := e.ok("rollout orchestration list -o name") + e.ok("rollout pipeline list -o name"); got != "" {
+		t.Errorf("these were not pruned: %s", got)
+	}
+}
+
+func TestMistakeInAnOrchestrationOrPipelineNamesItsLine(t *testing.T) {
+	t.Parallel()
+	sh := newShell(t)
+	for _, mistake := range [][3]string{
+		{"[second, first]", "[second, frist]", `:18: the site has no host group "frist": did you mean "first"?`},
+		{"orderedHostGroup: [second, first]", "query: 'app:web ('", ":18: this is no selector"},
+		{"host: Dev/h00", "host: h00", `:21: host: write "h00" as ENVIRONMENT/HOST`},
+		{"_host.name", "_host.ip", ":21: orchestration roll: operation 1: ${_host.ip} is unknown"},
+		{"action: patch", "action: pach", `:22: orchestrations.roll.applicationsOperations[1].action: "pach" is not allowed: did you mean "patch"?`},
+		{"action: patch", "position: 7, action: patch", ":22: orchestrations.roll.applicationsOperations[1].position: unknown key"},
+		{"reboot: if-needed", "argv: [x]", ":22: orchestration roll: operation 2: the action patch has no field argv"},
+		{"application: web,", "application: wbe,", `:23: the site has no application "wbe"`},
+		{"webhook: tests", "webhook: chat", `:29: the site has no webhook "chat": add it to webhooks`},
+		{"name: c, orchestration: roll", "name: c", `:31: pipeline release: step "c": give either orchestration or webhook`},
+	} {
+		e := sh.writeSite("muster.yaml", shopFile+strings.Replace(proceduresFile, mistake[0], mistake[1], 1))
+		if _, errs, code := e.run("validate " + e.folder); code == exitDone || !strings.Contains(errs, "muster.yaml"+mistake[2]) {
+			t.Errorf("%s: exit %d, %s", mistake[1], code, errs)
+		}
+	}
+}
+
+func TestRollingUpgradeExampleAppliesAsItIs(t *testing.T) {
+	t.Parallel()
+	e := exported{newShell(t), filepath.Join("..", "..", "..", "..", "examples", "rolling-upgrade")}
+	e.ok("apply -f " + e.folder)
+	e.unchanged()
+}

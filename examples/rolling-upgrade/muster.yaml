@@ -1,0 +1,38 @@
+# nginx behind HAProxy, and an orchestration that upgrades one web server at a time, so that no request fails.
+#
+#   muster apply -f examples/rolling-upgrade --wait
+#   muster enrol-token create -O acme -E Prod --label role=lb      # paste its line on the balancer, whose name is lb,
+#   muster enrol-token create -O acme -E Prod --label role=web     # and this one on two or more web servers
+#   muster rollout orchestration run upgrade -O acme --dry-run
+#   muster rollout orchestration run upgrade -O acme --wait
+site: rolling-upgrade
+organization: acme
+library: [nginx, haproxy]
+
+environments:
+  Prod: {}
+
+applications:
+  curl: {format: 2, packages: [{name: curl}]}
+
+roles:
+  web:
+    hosts: label.role:web
+    applications: [nginx, curl]
+    settings:
+      sites: [{name: shop, port: 8080}]
+  balancer:
+    hosts: label.role:lb
+    applications: [haproxy, lbctl]
+    settings:
+      backends: !hosts "role:web env:Prod"
+
+orchestrations:
+  upgrade:
+    description: Installs updates on the web servers, each while it is out of the balancer
+    query: role:web env:Prod
+    applicationsOperations:
+      - {action: command, host: Prod/lb, argv: [lbctl, drain, "Prod:${_host.name}"]}
+      - {action: patch, restart: true, reboot: if-needed}
+      - {action: check, argv: [curl, -fsS, "http://localhost:8080/"]}
+      - {action: command, host: Prod/lb, argv: [lbctl, ready, "Prod:${_host.name}"]}

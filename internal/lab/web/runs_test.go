@@ -1,0 +1,63 @@
+//go:build lab
+
+package web
+
+import (
+	"os"
+	"testing"
+)
+
+func TestRunWaitsForApprovalAndIsFollowedStepByStep(t *testing.T) {
+	t.Parallel()
+	s := lab.Organization(t, "Runs")
+	root := startAgent(s, "web1", "")
+	s.Do("POST", "{O}/orchestrations/", `{"name": "upgrade", "query": "*", "applicationsOperations": [
+		{"action": "command", "argv": ["sh", "-c", "echo $0 >>drained", "${_host.name}"]},
+		{"action": "command", "argv": ["sh", "-c", "test -e repaired || ! echo not-$((6*7))"]}]}`)
+	s.Do("POST", "{O}/pipelines/", `{"name": "release", "stages": [{"name": "all", "steps": [{"name": "roll", "orchestration": "upgrade"}]}]}`)
+
+	p := s.Open("{O}/rollouts")
+	p.Click("Orchestrations")
+	p.Click("Run")
+	p.See("Turn of web1", ">>drained' web1")
+	runShownCommand(p, " --dry-run")
+	submit(p)
+	p.See("Run of upgrade", "not-42", "Skip and continue")
+	inspect(p, "run")
+	checkReflow(p)
+	must(t, os.WriteFile(root+"/repaired", nil, 0o644))
+	p.Click("css:.head .btn")
+	submit(p)
+	waitText(p, ".head [role=status]", "Succeeded")
+
+	p.Visit("{O}/settings?env=Production")
+	p.Click("More actions")
+	p.Click("Gates")
+	p.Fill("Approval above", "0")
+	submit(p)
+	p.See("Approval for every change")
+	p.Visit("{O}/pipelines/release")
+	p.Click("Run")
+	p.See("This will wait")
+	submit(p)
+	p.See("Waits for approval", "Nothing has changed yet", "Withdraw")
+	if p.Eval(`[...document.querySelectorAll(".head .btn")].some((button) => button.innerText === "Approve")`) != "false" {
+		t.Error("the author can approve")
+	}
+
+	second := s.NewUser("run-approver", "{O}/groups/users").Open("{O}/requests")
+	second.See("1 waiting")
+	second.Click("css:td a.name")
+	second.See("all, roll: Turn of web1")
+	inspect(second, "request")
+	second.Click("Approve")
+	submit(second)
+	p.See("Carried out", "run-approver")
+	p.Visit("{O}/pipelines/release")
+	p.Click("css:td.mono a")
+	p.See("Stage all", "roll: orchestration upgrade Succeeded")
+	p.Axe()
+	if text, err := os.ReadFile(root + "/drained"); string(text) != "web1\nweb1\n" {
+		t.Errorf("the first operation of two runs wrote %q, %v", text, err)
+	}
+}
