@@ -6,9 +6,8 @@ import { useDocument } from "./edit-form.js";
 import { Icon } from "./icon.js";
 import { List } from "./list.js";
 import { EmptyState } from "./page.js";
-import { openScreenDialog } from "./screen.js";
-import { closed, SettingForm } from "./setting-form.js";
-import { onSettings } from "./setting-origin.js";
+import { openScreenDialog, Screen } from "./screen.js";
+import { closed, onSettings } from "./setting-origin.js";
 
 /** Returns what a setting or a candidate holds, for a table cell. */
 export const settingText = (setting) =>
@@ -61,17 +60,14 @@ export function LevelSettings({ level, parameters, withDefaults, children }) {
     <//>
   `;
   const open = parameters && (name || param("add"));
+  const form = { name, levels: [level], parameters, effective: unset.find(({ key }) => key === name) };
   return html`
     <div class=${open ? "cols aside" : ""}>
       <div class="stack">
         <div class="level-settings"><${List} source=${source} rows=${rows} noun="setting" columns=${columns} rowKey=${(row) => row.key} empty=${empty} /></div>
         ${children}
       </div>
-      ${
-        open &&
-        html`<${SettingForm} key=${level.path + name} name=${name} levels=${[level]} parameters=${parameters}
-        effective=${unset.find(({ key }) => key === name)} />`
-      }
+      ${open && html`<${Screen} key=${level.path + name} file="setting-form" props=${form} />`}
     </div>
   `;
 }

@@ -12,11 +12,8 @@ import { SchemaForm } from "./form.js";
 import { notify } from "./notification.js";
 import { Card } from "./page.js";
 import { Screen } from "./screen.js";
-import { LevelChoice, onSettings, Origin, settingPath } from "./setting-origin.js";
+import { closed, LevelChoice, onSettings, Origin, settingPath } from "./setting-origin.js";
 import { WriteForm } from "./write.js";
-
-/** The parameters of the URL that close the form. */
-export const closed = { key: "", add: "", level: "", of: "" };
 
 /**
  * The card that edits the setting `name`, or adds one, at one of `levels`; the URL says at which, else it is `preferred`.

@@ -8,6 +8,9 @@ import { ErrorMessage } from "./error.js";
 import { SchemaForm } from "./form.js";
 import { Time } from "./time.js";
 
+/** The parameters of the URL that close the form of a setting. */
+export const closed = { key: "", add: "", level: "", of: "" };
+
 /** The events that change settings or their schemas. */
 export const onSettings = { on: ["setting", "application"] };
 

@@ -11,7 +11,8 @@ import { useDocument } from "../parts/edit-form.js";
 import { ErrorMessage } from "../parts/error.js";
 import { Marks, SettingButtons, settingText } from "../parts/level-settings.js";
 import { Card, EmptyState } from "../parts/page.js";
-import { closed, SettingForm } from "../parts/setting-form.js";
+import { SettingForm } from "../parts/setting-form.js";
+import { closed } from "../parts/setting-origin.js";
 
 const onValues = { on: ["setting", "application", "platform", "distribution", "hostgroup", "role", "membership", "machine"] };
 const useExplanations = (section) => useDocument(`${section.level.path}/explanations/`, onValues);

@@ -117,10 +117,10 @@ function Views({ org }) {
   `;
 }
 
-/** PendingLink leads to the machines that wait to be accepted, if there are any. */
+/** PendingLink leads to the machines that waited to be accepted when the list was opened. Their arrival has no event. */
 function PendingLink({ org }) {
   const path = maySomewhere("manage", org) && orgPath(org, "discovered", "");
-  const waiting = useData(path, { on: ["discovery"], every: 30_000 }).data?.count ?? 0;
+  const waiting = useData(path, { on: ["discovery"] }).data?.count ?? 0;
   return waiting > 0 && html`<a class="btn" href=${orgURL(org, "hosts", "pending")}>${count(waiting, "pending machine")}</a>`;
 }
 
