@@ -112,7 +112,7 @@ func withBody[D, X any, R state.Reader](f func(c *call, r R, at X, doc D) (any, 
 	}
 }
 
-// listEmpty answers lists of types that cannot be created yet.
+// listEmpty answers lists of types that are not built.
 func listEmpty(*call, state.Reader, scope) (any, error) { return list[struct{}](nil), nil }
 
 func reading(need auth.Action, secrets secrecy, f readFunc) endpoint {

@@ -32,6 +32,7 @@ func endpoints() map[string]endpoint {
 	} {
 		maps.Copy(all, some)
 	}
+	warnOfUnappliedTypes(all)
 	for _, t := range model.Types() { // a rename is an update with another name; their paths differ only in the final slash
 		all[t.Route+".rename"] = all[t.Route+".update"]
 	}

@@ -279,7 +279,7 @@ func TestPublishedDefinitions(t *testing.T) {
 		{"PUT", h + "on%20port", `{"triggers": ["a", "b"]}`, 200, `"version":2`},
 		{"DELETE", h + "on%20port", "", 204, ""},
 		{"GET", h + "on%20port", "", 404, ""},
-		{"PUT", inAcme + "/orchestrations/roll/_run", "", 501, "orchestrations.run is not built yet"},
+		{"PUT", inAcme + "/orchestrations/roll/_run", "", 501, "orchestrations.run is not built"},
 		{"DELETE", inAcme + "/orchestrations/roll%202", "", 204, ""},
 		{"DELETE", inAcme + "/orchestrations/roll", "", 204, ""},
 		{"DELETE", inAcme + "/hostgroups/every", "", 204, ""},

@@ -265,7 +265,13 @@ func requestID(h http.Header) string {
 	return rand.Text()
 }
 
-// notImplemented returns the error for a route that is not built yet.
+// notBuiltPage lists the parts of ComodIT that Muster lacks.
+const notBuiltPage = "docs/reference/compatibility.md"
+
+// notImplemented returns the error for a route that is not built, or that needs a part which this server lacks.
 func notImplemented(r spec.Route) error {
-	return model.Errorf(model.Unimplemented, "%s is not built yet: %s %s", r.Name, r.Method, r.ShortPath())
+	if r.Built() {
+		return model.Errorf(model.Unimplemented, "%s is not built into this server: %s %s", r.Name, r.Method, r.ShortPath())
+	}
+	return model.Errorf(model.Unimplemented, "%s is not built: %s %s; %s says why, and what to use in its place", r.Name, r.Method, r.ShortPath(), notBuiltPage)
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
 )
 
 // isStrict reports whether the caller wants a body refused if a part of it has no effect.
@@ -30,6 +31,22 @@ func (c *call) checkDocument(want jsontext.Kind) error {
 	}
 	c.addWarnings(unused)
 	return nil
+}
+
+// warnOfUnappliedTypes adds a warning to the writes of the parts of an application that are only stored.
+func warnOfUnappliedTypes(all map[string]endpoint) {
+	for _, name := range []string{"applications.rpmmodules.create", "applications.rpmmodules.update", "applications.gits.create", "applications.gits.update"} {
+		e := all[name]
+		write := e.write
+		e.write = func(c *call, tx *state.Tx, at scope) (any, error) {
+			value, err := write(c, tx, at)
+			if err == nil {
+				c.addWarnings([]string{"hosts do not get the RPM modules and git repositories of an application: " + notBuiltPage + " says what to use"})
+			}
+			return value, err
+		}
+		all[name] = e
+	}
 }
 
 // addWarnings adds a header for each warning that the response does not have yet.

@@ -146,7 +146,7 @@ func TestNotImplemented(t *testing.T) {
 		}
 		seen++
 		a := s.raw(r.Method, strings.NewReplacer("{", "", "}", "").Replace(r.Pattern), `{}`)
-		if a.status != http.StatusNotImplemented || !strings.Contains(a.errors(t), strings.Replace(r.Name, ".rename", ".update", 1)+" is not built yet: "+r.Method) {
+		if a.status != http.StatusNotImplemented || !strings.Contains(a.errors(t), strings.Replace(r.Name, ".rename", ".update", 1)+" is not built: "+r.Method) {
 			t.Errorf("%s %s: %d %s", r.Method, r.Pattern, a.status, a.body)
 		}
 	}

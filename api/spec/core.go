@@ -89,7 +89,7 @@ func coreSettings() []Row {
 			Func: "GetOriginSetting", Doc: "returns the value that a setting has for an application on a host, and where it comes from."},
 		{Name: "application_properties.list", Method: GET, Path: "{L}/application_properties/", Status: 200,
 			Response: listOf[ResourceProperty](), Query: secretParams(keyParam()),
-			Doc: "returns the properties of packages and modules of the {level}. The list is empty, since none can be created yet."},
+			Doc: "returns the properties of packages and modules of the {level}. The list is empty, since these are not built."},
 	}
 }
 

@@ -41,7 +41,7 @@ func extendedHostgroups() []Row {
 			Func: "SetHostgroupSettings", Doc: "replaces the settings of a host group in one write, and returns them."},
 		{Name: "hostgroups.application_properties.list", Method: GET, Path: "{O}/hostgroups/{hg}/application_properties/", Status: 200,
 			Response: listOf[ResourceProperty](), Query: secretParams(),
-			Doc: "returns the properties of packages and modules of a host group. The list is empty, since none can be created yet."},
+			Doc: "returns the properties of packages and modules of a host group. The list is empty, since these are not built."},
 	})
 }
 

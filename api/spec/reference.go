@@ -14,7 +14,7 @@ func Reference() string {
 		"[the contract](api-contract.md). All paths are below the API root, `/api`. A final `/` and double ones are ignored.\n" +
 		"`{O}`, `{E}` and `{H}` are the paths of an organization, an environment and a host. Every write accepts `dry_run=true`: it\n" +
 		"returns a Plan with status 200, and changes nothing (contract section 7.8).\n\n" +
-		"[openapi.json](openapi.json) describes each parameter and field. It omits the routes that are not built yet, which respond with 501.\n" +
+		"[openapi.json](openapi.json) describes each parameter and field. It omits [the routes that are not built](compatibility.md#what-is-not-built-of-comodit), which respond with 501.\n" +
 		"The Go methods are those of `api/client`.\n\n")
 	built, planned := map[Part]int{}, map[Part]int{}
 	for _, r := range Routes() {

@@ -74,7 +74,7 @@ type SensorStatus struct {
 	Status map[string]json.RawMessage `json:"status"` // the value, by the name in the path
 }
 
-// ResourceProperty is a property of a package or module. None can be created yet, so their lists are empty.
+// ResourceProperty is a property of a package or module. They are not built, so their lists are empty.
 type ResourceProperty struct{}
 
 // FileDiff compares a file of a machine with its description.

@@ -262,7 +262,7 @@ func goldenNotBuilt() []golden {
 		`organizations|pipelines|stages|steps|delete|acme|p|s|t|--force`,
 		`organizations|pipelines-logs|list|acme|p`, `organizations|pipelines-logs|show|acme|p|1`,
 	} {
-		out = append(out, golden{line: line, want: "is not built yet"})
+		out = append(out, golden{line: line, want: "is not built"})
 	}
 	for _, noun := range [][2]string{{"applications", "web"}, {"distributions", "os"}} {
 		for action, want := range map[string]string{"push": "is not published", "unpublish": "is not published", "update-authorized": "is not published", "pull": "is not purchased"} {

@@ -141,7 +141,7 @@ func rpmModuleType() Type {
 		Name: "rpmmodule", Title: "rpm module", Owner: "application", Path: "rpmmodules", Route: "applications.rpmmodules", Param: "mod",
 		NameField: "name", New: func() any { return &RpmModule{} },
 		Command: Command{
-			Noun: "module", Argument: "MODULE", Summary: "RPM modules of an application",
+			Noun: "module", Argument: "MODULE", Summary: "RPM modules from ComodIT, kept for exports: hosts do not get them, so use the collection commands",
 			Example: "  muster application module create nodejs --stream 20 --application site -O acme",
 			Columns: []Column{{"NAME", "name"}, {"STREAM", "stream"}, {"PROFILE", "profile"}, {"ENABLED", "enabled"}},
 			Flags:   []Flag{{Name: "stream", Field: "stream", Help: "stream"}, {Name: "profile", Field: "profile", Help: "profile"}},
@@ -154,7 +154,7 @@ func gitType() Type {
 		Name: "git", Title: "git repository", Owner: "application", Path: "gits", Route: "applications.gits", Param: "git", NameField: "name",
 		New: func() any { return &Git{} }, Secrets: []string{"token"},
 		Command: Command{
-			Noun: "git", Argument: "REPOSITORY", Summary: "Git repositories of an application",
+			Noun: "git", Argument: "REPOSITORY", Summary: "Git repositories from ComodIT, kept for exports: hosts do not get them, so use the collection git",
 			Example: "  muster application git create site --endpoint https://example.org/site.git --branch main --application site -O acme",
 			Columns: []Column{{"NAME", "name"}, {"ENDPOINT", "endpoint"}, {"BRANCH", "branch"}},
 			Flags: []Flag{

@@ -89,7 +89,7 @@ func planIn(t *testing.T, output string) string {
 func TestCommandDoesExactlyItsPlanOrNamesTheHostsThatDiffer(t *testing.T) {
 	t.Parallel()
 	e, site := shop(t, 2)
-	for _, line := range []string{"setting set port 81 -E Dev", "setting set port 82 -q app:web", "host reapply Dev/h01", "setting set greeting --generate 20 --host Dev/h01"} {
+	for _, line := range []string{"setting set port 81 -E Dev", "setting set port 82 -q app:web", "host reapply Dev/h01", "setting set greeting --generate --host Dev/h01"} {
 		plan := planIn(t, e.ok(line+" --dry-run"))
 		e.ok("file update motd --application web --mode 600")
 		e.expect(line+plan, exitConflict, "Dev/h01")
@@ -154,7 +154,7 @@ func TestMergeAppliesWhatThePullRequestShowedWithAnotherKey(t *testing.T) {
 	e.ok("setting set unrelated 1 -E Dev")
 	site.Advance(3 * 24 * time.Hour)
 	site.Settle()
-	e.ok("organization key rotate")
+	e.ok("organization key rotate acme")
 	if _, errs, code := e.run(merge + plan); code != exitDone || strings.Contains(errs, "no effect") {
 		t.Fatalf("after unrelated edits: %d %s", code, errs)
 	}
