@@ -31,6 +31,7 @@ func main() {
 	flag.StringVar(&o.out, "out", "bench/results.json", "file for the results, one JSON object a line")
 	flag.StringVar(&o.bin, "bin", "bin", "directory with the built programs")
 	flag.BoolVar(&o.quick, "quick", false, "few and short rounds: only tests the benchmark itself")
+	flag.IntVar(&o.agents, "agents", 10_000, "number of connected agents in the section agents")
 	flag.Parse()
 	if err := o.choose(*only); err != nil {
 		fmt.Fprintln(os.Stderr, "bench:", err)
@@ -51,6 +52,7 @@ type options struct {
 	sections        []section
 	store, out, bin string
 	quick           bool
+	agents          int
 }
 
 func (o *options) choose(only string) error {
@@ -90,7 +92,7 @@ type expectedRow struct {
 
 func sections() []section {
 	return []section{commitsSection(), restSection(), failoverSection(), planningSection(), agentSection(), convergeSection(), listsSection(), metricsSection(),
-		historySection(), filesSection(), organizationsSection(), largeSection()}
+		historySection(), filesSection(), organizationsSection(), largeSection(), agentsSection()}
 }
 
 func find(name string) (section, bool) {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -26,7 +27,8 @@ func TestMain(m *testing.M) {
 
 func TestChooseSections(t *testing.T) {
 	o := options{store: storeWAL}
-	if err := o.choose(""); err != nil || len(o.sections) != len(sections())-3 { // all but converge, fleet and metrics
+	usual := slices.DeleteFunc(sections(), func(s section) bool { return s.onRequest })
+	if err := o.choose(""); err != nil || len(o.sections) != len(usual) || len(usual) == len(sections()) {
 		t.Errorf("all: %d sections, %v", len(o.sections), err)
 	}
 	if err := o.choose("agent,commits"); err != nil || len(o.sections) != 2 || o.sections[0].name != "agent" {

@@ -8,7 +8,6 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"strconv"
-	"strings"
 	"sync"
 	"time"
 
@@ -42,7 +41,7 @@ const (
 	quietFor     = 15 * time.Second      // about as long as the planning, so that garbage collections affect both alike
 )
 
-const fleetApplication = `{"name": "web", "services": [{"name": "nginx", "enabled": true}],
+const fleetApplication = `{"name": "web",
 	"parameters": [{"name": "Port", "key": "port", "value": 80, "schema": {"type": "integer"}}, {"name": "Root", "key": "root", "value": "/srv"}]}`
 
 const fleetHandlers = `{"handlers": [{"name": "reload", "on": ["port"], "do": [{"action": "update", "resource": "file://site.conf"},
@@ -115,7 +114,7 @@ func (f *fleet) create(ctx context.Context) error {
 		{client.Op{Name: "applicationkeys.create", Params: in(), Body: map[string]string{"name": "bench", "method": model.KeyToken, "group": "admin"}}, &key},
 		{client.Op{Name: "environments.create", Params: in(), Body: map[string]string{"name": fleetEnv}}, nil},
 		{client.Op{Name: "environments.create", Params: in(), Body: map[string]string{"name": "Other"}}, nil},
-		{client.Op{Name: "applications.create", Params: in(), Body: json.RawMessage(strings.Replace(fleetApplication, `"services": [{"name": "nginx", "enabled": true}],`, "", 1))}, nil},
+		{client.Op{Name: "applications.create", Params: in(), Body: json.RawMessage(fleetApplication)}, nil},
 	} {
 		if err := admin.Call(ctx, op.op, op.out); err != nil {
 			return err
@@ -132,6 +131,14 @@ func (f *fleet) create(ctx context.Context) error {
 	if err := f.populate(ctx, admin); err != nil {
 		return err
 	}
+	if err := addFileAndHandler(ctx, admin); err != nil {
+		return err
+	}
+	return f.clear(ctx)
+}
+
+// addFileAndHandler makes the application react to the setting port.
+func addFileAndHandler(ctx context.Context, admin *client.Client) error {
 	app := in("app", "web", "file", "site.conf")
 	file := map[string]any{"name": "site.conf", "path": "/etc/nginx/site.conf", "mode": "644"}
 	if err := admin.Call(ctx, client.Op{Name: "files.create", Level: "application", Params: in("app", "web"), Body: file}, nil); err != nil {
@@ -145,10 +152,7 @@ func (f *fleet) create(ctx context.Context) error {
 		return err
 	}
 	doc["services"] = []map[string]any{{"name": "nginx", "enabled": true}}
-	if err := admin.Call(ctx, client.Op{Name: "applications.update", Params: in("app", "web"), Body: doc}, nil); err != nil {
-		return err
-	}
-	return f.clear(ctx)
+	return admin.Call(ctx, client.Op{Name: "applications.update", Params: in("app", "web"), Body: doc}, nil)
 }
 
 // each calls do for all hosts, several at a time.

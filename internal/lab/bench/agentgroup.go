@@ -1,0 +1,193 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net"
+	"slices"
+	"sync"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/muster-hq/muster/agent"
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/dispatch/wire"
+)
+
+// enrolmentsAtOnce is how many agents of a group enrol at the same time.
+const enrolmentsAtOnce = 16
+
+// agentGroup is a child process with agents whose collections do nothing. It counts what happens to them.
+type agentGroup struct {
+	agents   manyAgents
+	urls     []string
+	machines []*idleMachine
+}
+
+// groupArgs are the arguments of "start", and enrolArgs those of "enrol".
+type (
+	groupArgs struct {
+		Dir  string
+		URLs []string
+	}
+	enrolArgs struct {
+		Token        string
+		First, Count int
+	}
+)
+
+// agentCounts is the response to "count". All but Agents and Connected count from the last "reset".
+type agentCounts struct {
+	Agents, Connected int
+	Dials             int            // attempts to connect
+	Lost              map[string]int // connections that ended, by address of the node
+	Once, More        int            // agents that have written their file and restarted their service once, or one of them more often
+}
+
+func (c *agentCounts) add(o agentCounts) {
+	c.Agents, c.Connected, c.Dials, c.Once, c.More = c.Agents+o.Agents, c.Connected+o.Connected, c.Dials+o.Dials, c.Once+o.Once, c.More+o.More
+	for address, n := range o.Lost {
+		c.Lost[address] += n
+	}
+}
+
+// lost returns the number of connections that ended.
+func (c *agentCounts) lost() (all int) {
+	for _, n := range c.Lost {
+		all += n
+	}
+	return all
+}
+
+func newAgentGroup(_ context.Context, args json.RawMessage) (part, error) {
+	a, err := decode[groupArgs](args)
+	return &agentGroup{agents: manyAgents{dir: a.Dir}, urls: a.URLs}, err
+}
+
+func (g *agentGroup) do(ctx context.Context, what string, args json.RawMessage) (any, error) {
+	switch what {
+	case "enrol":
+		a, err := decode[enrolArgs](args)
+		if err != nil {
+			return nil, err
+		}
+		return nil, g.enrol(ctx, a)
+	case "count", "reset":
+		all := agentCounts{Lost: map[string]int{}}
+		for _, m := range g.machines {
+			all.add(m.count(what == "reset"))
+		}
+		return all, nil
+	}
+	return nil, fmt.Errorf("unknown request %q", what)
+}
+
+// close does nothing, since the agents end with the process.
+func (*agentGroup) close() error { return nil }
+
+// enrol starts agents. They begin at different nodes, as they do behind a load balancer.
+func (g *agentGroup) enrol(ctx context.Context, a enrolArgs) error {
+	token, err := wire.ParseEnrolToken(a.Token)
+	if err != nil {
+		return err
+	}
+	var starting errgroup.Group
+	starting.SetLimit(enrolmentsAtOnce)
+	for i := a.First; i < a.First+a.Count; i++ {
+		m, first := &idleMachine{lost: map[string]int{}}, i%len(g.urls)
+		g.machines = append(g.machines, m)
+		starting.Go(func() error {
+			return g.agents.start(ctx, token, hostName(i), slices.Concat(g.urls[first:], g.urls[:first]), agent.Options{
+				NetDial: m.dial, Connected: m.setConnected, Collections: []resource.Collection{idleCollection{"files", m}, idleCollection{"services", m}},
+			})
+		})
+	}
+	return starting.Wait()
+}
+
+// idleMachine counts what one agent does.
+type idleMachine struct {
+	mu                     sync.Mutex
+	address                string // that was dialled last
+	connected              bool
+	lost                   map[string]int
+	dials, writes, actions int
+}
+
+func (m *idleMachine) change(f func()) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	f()
+}
+
+func (m *idleMachine) dial(ctx context.Context, network, address string) (net.Conn, error) {
+	m.change(func() { m.address, m.dials = address, m.dials+1 })
+	return new(net.Dialer).DialContext(ctx, network, address)
+}
+
+func (m *idleMachine) setConnected(up bool) {
+	m.change(func() {
+		if m.connected = up; !up {
+			m.lost[m.address]++
+		}
+	})
+}
+
+func (m *idleMachine) count(reset bool) agentCounts {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	c := agentCounts{Agents: 1, Dials: m.dials, Lost: maps.Clone(m.lost)}
+	if m.connected {
+		c.Connected = 1
+	}
+	if m.writes > 1 || m.actions > 1 {
+		c.More = 1
+	} else if m.writes == 1 && m.actions == 1 {
+		c.Once = 1
+	}
+	if reset {
+		m.dials, m.writes, m.actions = 0, 0, 0
+		clear(m.lost)
+	}
+	return c
+}
+
+// idleCollection changes nothing, and finds no drift.
+type idleCollection struct {
+	name    string
+	machine *idleMachine
+}
+
+// Name implements resource.Collection.
+func (c idleCollection) Name() string { return c.name }
+
+// Read implements resource.Collection.
+func (idleCollection) Read(context.Context, string) (resource.State, error) {
+	return resource.State{}, nil
+}
+
+// Check implements resource.Collection.
+func (idleCollection) Check(context.Context, string, json.RawMessage) (resource.Diff, error) {
+	return resource.Diff{}, nil
+}
+
+// Apply implements resource.Collection.
+func (c idleCollection) Apply(context.Context, string, json.RawMessage) (resource.Diff, error) {
+	if c.name == "files" {
+		c.machine.change(func() { c.machine.writes++ })
+	}
+	return resource.Diff{}, nil
+}
+
+// Act implements resource.Actor.
+func (c idleCollection) Act(context.Context, string, resource.Action) (resource.Output, error) {
+	c.machine.change(func() { c.machine.actions++ })
+	return resource.Output{}, nil
+}
+
+// Done implements resource.Actor.
+func (idleCollection) Done(context.Context, string, resource.Action, int64) (bool, error) {
+	return false, resource.ErrOutcomeUnknown
+}
