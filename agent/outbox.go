@@ -23,6 +23,7 @@ const (
 	resendMin      = 5 * time.Second // first delay before an unconfirmed message is sent again
 	resendMax      = 2 * time.Minute
 	publishTimeout = 30 * time.Second
+	byeTimeout     = 3 * time.Second // for the last heartbeat, which delays the stop
 )
 
 // outbox sends the outstanding messages of the journal and repeats them until they are confirmed.
@@ -312,7 +313,12 @@ func (a *Agent) sendPresence(ctx context.Context, l publisher, connected time.Ti
 	if err != nil {
 		return fmt.Errorf("sign a heartbeat: %w", err)
 	}
-	ctx, cancel := context.WithTimeout(ctx, publishTimeout/10)
+	// A broker that confirms late is busy, and a new connection would only add to its work. One that is dead sends no AMQP heartbeats.
+	timeout := publishTimeout
+	if bye {
+		timeout = byeTimeout
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	if err := l.Publish(ctx, wire.KindPresence, envelope); err != nil {
 		return fmt.Errorf("publish a heartbeat: %w", err)

@@ -25,7 +25,7 @@ func memberTLS(dir string, id Identity, now func() time.Time) (*tls.Config, erro
 		return nil, err
 	}
 	return &tls.Config{
-		MinVersion: tls.VersionTLS13, ServerName: bus.ServerName,
+		MinVersion: tls.VersionTLS13, ServerName: bus.ServerName, NextProtos: []string{bus.OrganizationProtocol + id.OrgID},
 		InsecureSkipVerify: true, // VerifyConnection verifies
 		VerifyConnection: func(cs tls.ConnectionState) error {
 			cas, err := readCAs(dir)

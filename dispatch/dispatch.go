@@ -215,11 +215,12 @@ func (d *Dispatcher) runLinks(ctx context.Context) error {
 func (d *Dispatcher) runQueueCleanup(ctx context.Context) error {
 	var known map[string]bool
 	for {
-		ws := state.NewWatchSet()
+		ws, began := state.NewWatchSet(), time.Now()
 		current := map[string]bool{}
 		for _, id := range state.Keys[model.Agent](d.cfg.Store.Local().Watched(ws), model.AllAgents) {
 			current[id] = true
 		}
+		took := time.Since(began)
 		for id := range known {
 			if !current[id] {
 				d.presence.forget(id)
@@ -232,6 +233,7 @@ func (d *Dispatcher) runQueueCleanup(ctx context.Context) error {
 		if ws.Wait(ctx) != nil {
 			return nil
 		}
+		sleep(ctx, min(10*pauseFactor*took, maxPause)) // each enrolment ends the wait
 	}
 }
 

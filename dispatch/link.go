@@ -27,6 +27,7 @@ import (
 type link struct {
 	name      string
 	session   *bus.Session
+	markers   markers
 	slowUntil atomic.Int64 // Unix nanoseconds; until then the hub counts as hanging
 
 	diverted   sync.Map       // routing keys that have a queue of their own
@@ -89,7 +90,7 @@ func (d *Dispatcher) runLink(ctx context.Context, h Hub) {
 		return
 	}
 	err = conn.Run(ctx, func(ctx context.Context, s *bus.Session) error {
-		l := &link{name: h.Name, session: s}
+		l := &link{name: h.Name, session: s, markers: newMarkers()}
 		remove, err := d.openLink(ctx, l)
 		if err != nil {
 			return err
@@ -125,6 +126,9 @@ func (d *Dispatcher) consume(ctx context.Context, log *slog.Logger, l *link) err
 	defer func() { _ = l.diversions.Wait() }() // they return no errors
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return d.probe(ctx, l) })
+	d.presence.setCaughtUp(l.name, time.Time{})
+	defer d.presence.forgetHub(l.name)
+	go d.sendMarkers(ctx, l) // it may ignore ctx while the connection takes no bytes
 	for _, q := range []struct {
 		name string
 		take func(ctx context.Context, m bus.Delivery) (withinLimit bool)
@@ -204,14 +208,24 @@ func (d *Dispatcher) dropExcess(ctx context.Context, log *slog.Logger, m bus.Del
 	d.settle(ctx, log, m, nil, func() {})
 }
 
-// takePresence handles a heartbeat. Those above the limit are dropped before their signature is checked.
+// takePresence handles a marker, the report of a hub, or a heartbeat. Heartbeats above the limit are dropped before their signature is checked.
 func (d *Dispatcher) takePresence(ctx context.Context, log *slog.Logger, l *link, m bus.Delivery) (withinLimit bool) {
-	from := d.senderOf(m)
-	if d.heartbeats.Take(from.id, 1) > 0 {
+	settled := func() {}
+	switch {
+	case m.Key == markerKey():
+		if sent, ok := l.markers.sentAt(m.Body); ok {
+			d.presence.setCaughtUp(l.name, sent)
+		}
+		d.settle(ctx, log, m, nil, settled)
+		return true
+	case m.Key == bus.KeyRepeats && l.session.IsHub():
+		d.settle(ctx, log, m, d.onRepeats(ctx, l, m.Body), settled)
+		return true
+	}
+	if from := d.senderOf(m); d.heartbeats.Take(from.id, 1) > 0 {
 		d.dropExcess(ctx, log, m, from)
 		return false
 	}
-	settled := func() {}
 	// A stop message is acknowledged once it is recorded. If this leader loses its term before, the next one gets it.
 	later, err := d.onPresence(ctx, l, m.Body, func() { d.settle(ctx, log, m, nil, settled) })
 	if !later {
@@ -288,7 +302,19 @@ func (d *Dispatcher) onPresence(ctx context.Context, l *link, data []byte, done 
 	if p.Stopping {
 		return d.presence.markStopped(a.ID, p, done), nil
 	}
-	p.Problem = cmp.Or(d.exchangeKeys(ctx, l, a, reportedKeys{p.Keys, signing}), p.Problem)
+	hb := verifiedHeartbeat{Presence: p, recorded: a.PublicKey, signing: signing}
+	if l.session.IsHub() {
+		hb.digest, _ = wire.PeekHeartbeat(data)
+		d.presence.keepHeartbeat(hb)
+	}
+	d.followHeartbeat(ctx, l, a, hb)
+	return false, nil
+}
+
+// followHeartbeat records that an agent is connected, and compares its keys, policy and documents with the state.
+func (d *Dispatcher) followHeartbeat(ctx context.Context, l *link, a *model.Agent, hb verifiedHeartbeat) {
+	p := hb.Presence
+	p.Problem = cmp.Or(d.exchangeKeys(ctx, l, a, reportedKeys{p.Keys, hb.signing}), p.Problem)
 	if d.presence.markSeen(a.ID, l.name, p, time.Now()) {
 		d.wakeOutbox(a.ID)
 	}
@@ -297,7 +323,6 @@ func (d *Dispatcher) onPresence(ctx context.Context, l *link, data []byte, done 
 	d.requestNative(ctx, l, a, wire.CommandPackages, p.Inventory.Packages)
 	d.requestNative(ctx, l, a, wire.CommandCommands, p.Inventory.Commands)
 	d.requestNative(ctx, l, a, wire.CommandUpdates, p.Inventory.Updates)
-	return false, nil
 }
 
 // onReply commits a result or an alert and confirms it with a signed receipt. Without a receipt the agent

@@ -20,6 +20,8 @@ type presence struct {
 	mu         sync.Mutex
 	startedAt  time.Time // agents count as down only after they had time to find the new leader, or a broker that works again
 	seen       map[string]lastSeen
+	verified   map[string]verifiedHeartbeat // by agent id, for the repeats that hubs report
+	caughtUp   map[string]time.Time         // by connected hub: its heartbeats up to then were handled
 	stopped    map[string]stoppedConnection // by agent id
 	connected  map[string][]connection      // by agent id
 	unrecorded map[string]agents.Transition // by agent id, to be committed
@@ -40,9 +42,13 @@ type stoppedConnection struct{ started, opened time.Time }
 // maxMissedHeartbeats is the number of heartbeats that an agent may miss before it counts as down.
 const maxMissedHeartbeats = 3
 
+// lateFactor extends that while the leader is behind with the heartbeats of the agent's hub, or cannot reach it.
+const lateFactor = 3
+
 func newPresence(heartbeat time.Duration, now time.Time) *presence {
 	return &presence{
 		heartbeat: heartbeat, startedAt: now, stopped: map[string]stoppedConnection{},
+		verified: map[string]verifiedHeartbeat{}, caughtUp: map[string]time.Time{},
 		seen: map[string]lastSeen{}, connected: map[string][]connection{}, unrecorded: map[string]agents.Transition{}, wake: make(chan struct{}, 1),
 	}
 }
@@ -78,7 +84,35 @@ func (p *presence) forget(agentID string) {
 	delete(p.seen, agentID)
 	delete(p.stopped, agentID)
 	delete(p.connected, agentID)
+	delete(p.verified, agentID)
 	delete(p.unrecorded, agentID)
+}
+
+func (p *presence) keepHeartbeat(hb verifiedHeartbeat) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.verified[hb.Agent] = hb
+}
+
+func (p *presence) lastHeartbeat(agentID string) (verifiedHeartbeat, bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	hb, ok := p.verified[agentID]
+	return hb, ok
+}
+
+// setCaughtUp records that the heartbeats which a hub had received at that time were handled.
+func (p *presence) setCaughtUp(hub string, at time.Time) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.caughtUp[hub] = at
+}
+
+// forgetHub records that the connection to a hub has ended.
+func (p *presence) forgetHub(hub string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	delete(p.caughtUp, hub)
 }
 
 // mayBeCopied reports whether two agents with this identity may be connected.
@@ -170,16 +204,21 @@ func (p *presence) restart(now time.Time) {
 }
 
 // markSilentDown marks agents as down that have missed too many heartbeats. up contains the agents that the
-// state shows as up.
+// state shows as up. An agent gets more time if its silence may be the fault of this leader or of its hub.
 func (p *presence) markSilentDown(up []string, now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	limit := maxMissedHeartbeats * p.heartbeat
-	if now.Sub(p.startedAt) < limit {
-		return
+	current := map[string]bool{"": true} // by hub; an agent that was not seen may be on any
+	for hub, at := range p.caughtUp {
+		current[hub] = now.Sub(at) <= p.heartbeat*3/2
+		current[""] = current[""] && current[hub]
 	}
 	for _, id := range up {
-		if s, ok := p.seen[id]; !ok || now.Sub(s.at) > limit {
+		s, limit := p.seen[id], maxMissedHeartbeats*p.heartbeat
+		if !current[s.hub] {
+			limit *= lateFactor
+		}
+		if now.Sub(p.startedAt) >= limit && now.Sub(s.at) > limit {
 			delete(p.seen, id)
 			p.addTransition(agents.Transition{AgentID: id})
 		}

@@ -146,3 +146,23 @@ func TestRemovingLinkKeepsItsSuccessor(t *testing.T) {
 		t.Error("a removed link is still there")
 	}
 }
+
+func TestLateLeaderGivesSilentAgentsMoreTime(t *testing.T) {
+	t.Parallel()
+	now := time.Now()
+	p := newPresence(heartbeat, now)
+	up := []string{"current", "behind", "unreachable", "unseen"}
+	for _, hub := range up[:3] {
+		p.markSeen(hub, hub, wire.Presence{}, now)
+	}
+	p.takeTransitions()
+	p.setCaughtUp("behind", now)
+	for _, c := range []struct{ after, down int }{{maxMissedHeartbeats + 1, 1}, {lateFactor*maxMissedHeartbeats + 1, 4}} {
+		at := now.Add(time.Duration(c.after) * heartbeat)
+		p.setCaughtUp("current", at)
+		p.markSilentDown(up, at)
+		if ts, _ := p.takeTransitions(); len(ts) != c.down || p.online("current") {
+			t.Errorf("after %d intervals these are down: %+v", c.after, ts)
+		}
+	}
+}

@@ -143,7 +143,7 @@ func (r *rig) startHub() {
 		return ln
 	}
 	ln, inner := listen(r.addr), listen(r.trusted)
-	h := hub.New(hub.Config{Auth: bus.NewPolicy(keys{r.db}, bus.PolicyOptions{}), Log: slog.New(slog.DiscardHandler), Limits: r.limits})
+	h := hub.New(hub.Config{Auth: bus.NewPolicy(keys{r.db}, bus.PolicyOptions{}), Log: slog.New(slog.DiscardHandler), Limits: r.limits, ReportRepeats: 20 * time.Millisecond})
 	go h.ServeTrusted(r.ctx, inner)
 	r.hub.Store(h)
 	go h.Serve(r.ctx, ln, nil)

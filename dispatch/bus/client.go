@@ -169,16 +169,18 @@ func (c *Conn) Run(ctx context.Context, session func(ctx context.Context, s *Ses
 			c.lastGood.Store(int64(next - 1))
 			began := time.Now()
 			c.log.InfoContext(ctx, "bus connected", "endpoint", s.Endpoint(), "user", s.User())
-			err = c.runSession(ctx, s, session)
+			var lost bool
+			lost, err = c.runSession(ctx, s, session)
 			var stop *stopError
-			switch {
+			// A session that gives up on an open connection, as on a broker that is late or lacks its queue, is a failed attempt.
+			switch lasted := time.Since(began); {
 			case err == nil:
 				return nil
 			case errors.As(err, &stop):
 				return stop.err
-			case time.Since(began) > stableAfter*c.cfg.MinBackoff:
+			case lasted > stableAfter*c.cfg.MaxBackoff, lost && lasted > stableAfter*c.cfg.MinBackoff:
 				pause.reset()
-			case s.Err() != nil && !IsRefused(s.Err()) && !IsNotFound(s.Err()):
+			case lost && !IsRefused(s.Err()) && !IsNotFound(s.Err()):
 				pause.repeat() // the next broker is probably available at once
 			}
 		}
@@ -211,11 +213,12 @@ func (c *Conn) Run(ctx context.Context, session func(ctx context.Context, s *Ses
 }
 
 // stableAfter is how long a connection must last, in multiples of MinBackoff, before its loss resets the
-// backoff.
+// backoff. If the session ends it, that takes multiples of MaxBackoff.
 const stableAfter = 2
 
-// runSession calls session with a context that ends with the connection, then closes the connection.
-func (c *Conn) runSession(ctx context.Context, s *Session, session func(context.Context, *Session) error) error {
+// runSession calls session with a context that ends with the connection, then closes the connection. lost is true if
+// the connection had ended before.
+func (c *Conn) runSession(ctx context.Context, s *Session, session func(context.Context, *Session) error) (lost bool, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	stop := make(chan struct{})
@@ -227,14 +230,15 @@ func (c *Conn) runSession(ctx context.Context, s *Session, session func(context.
 		case <-stop:
 		}
 	}()
-	err := session(ctx, s)
+	err = session(ctx, s)
+	lost = s.conn.IsClosed()
 	if err != nil && errors.Is(err, context.Canceled) && s.Err() != nil {
 		err = s.Err()
 	}
 	if closeErr := s.Close(); closeErr != nil {
 		c.log.DebugContext(ctx, "bus close", "error", closeErr)
 	}
-	return err
+	return lost, err
 }
 
 func sleep(ctx context.Context, d time.Duration) error {
@@ -295,6 +299,11 @@ func (c *Conn) dial(ctx context.Context, e endpoint) (*Session, error) {
 	return c.open(ctx, conn, e, user, password)
 }
 
+// alertInternal is the TLS alert with which a hub sheds a login.
+const alertInternal = tls.AlertError(80)
+
+var errBusy = errors.New("the broker is busy, full or starting, and accepts no login now")
+
 // startTLS runs the TLS handshake. It closes conn on error.
 func (c *Conn) startTLS(ctx context.Context, conn net.Conn, e endpoint) (net.Conn, error) {
 	cfg := &tls.Config{}
@@ -307,6 +316,9 @@ func (c *Conn) startTLS(ctx context.Context, conn net.Conn, e endpoint) (net.Con
 	t := tls.Client(conn, cfg)
 	if err := t.HandshakeContext(ctx); err != nil {
 		_ = conn.Close() // the handshake's error is returned
+		if alert := (*net.OpError)(nil); errors.As(err, &alert) && alert.Op == "remote error" && alert.Err.Error() == alertInternal.Error() {
+			return nil, fmt.Errorf("%w (%w)", errBusy, err)
+		}
 		return nil, fmt.Errorf("tls: %w", err)
 	}
 	return t, nil

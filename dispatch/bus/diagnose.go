@@ -155,6 +155,8 @@ func (p *probe) secure(ctx context.Context) Check {
 	switch {
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
 		return Failed(err, "This machine's time is "+p.Now().UTC().Format(time.RFC3339)+". If that is right, renew the certificate of the bus; otherwise "+setClock)
+	case errors.Is(err, errBusy):
+		return Failed(err, "Try again in a minute. If it lasts, the operator finds the limit that is reached in the log of the node.")
 	case errors.As(err, new(tls.RecordHeaderError)), errors.As(err, new(net.Error)), errors.Is(err, io.EOF):
 		return Failed(err, "This port does not complete a TLS handshake. Use the TLS port of the bus, usually 5671.")
 	case err != nil && p.c.cfg.Login == nil:

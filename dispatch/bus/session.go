@@ -77,6 +77,9 @@ func (s *Session) User() string { return s.user }
 // Endpoint returns the address of the broker.
 func (s *Session) Endpoint() string { return s.endpoint.addr }
 
+// IsHub reports whether the broker is an embedded hub.
+func (s *Session) IsHub() bool { return s.conn.Properties["product"] == HubProduct }
+
 // Done returns a channel that is closed when the connection ends.
 func (s *Session) Done() <-chan struct{} { return s.done }
 
@@ -354,7 +357,7 @@ func (s *Session) Consume(ctx context.Context, queue string, prefetch int) (<-ch
 			return nil, fmt.Errorf("consume %s: %w", queue, st.err)
 		}
 		to := make(chan Delivery)
-		go forward(ctx, &consumer{ch: st.ch, onHub: s.conn.Properties["product"] == HubProduct}, st.from, to)
+		go forward(ctx, &consumer{ch: st.ch, onHub: s.IsHub()}, st.from, to)
 		return to, nil
 	case <-ctx.Done():
 		go func() { _ = s.Close() }()

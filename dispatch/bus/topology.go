@@ -29,6 +29,14 @@ const (
 	KeyEnrol        = "enrol"
 )
 
+// KeyRepeats is the routing key of a list of wire.Repeat: from an embedded hub in QueuePresence, and back to it by ExchangeOrders. It is
+// no valid id, so no agent has it.
+const KeyRepeats = "muster.repeats"
+
+// OrganizationProtocol, followed by the id of its organization, is the first protocol in an agent's TLS hello (ALPN). It is never
+// negotiated, and proves nothing: it only selects the queue in which the connection waits for its handshake with an embedded hub.
+const OrganizationProtocol = "muster-organization/"
+
 // ServerName is the name in the certificate of every hub. Agents verify it whatever address they use, so hubs
 // can move and stand behind a load balancer.
 const ServerName = "bus.muster"
@@ -153,14 +161,15 @@ type queueSpec struct {
 	args      amqp.Table
 	exchange  string
 	keys      []string
+	noWait    bool // a later request on the channel gets the error
 }
 
 func (q queueSpec) declare(ch *amqp.Channel) error {
-	if _, err := ch.QueueDeclare(q.name, !q.transient, false, false, false, q.args); err != nil {
+	if _, err := ch.QueueDeclare(q.name, !q.transient, false, false, q.noWait, q.args); err != nil {
 		return fmt.Errorf("queue %s: %w", q.name, err)
 	}
 	for _, key := range q.keys {
-		if err := ch.QueueBind(q.name, key, q.exchange, false, nil); err != nil {
+		if err := ch.QueueBind(q.name, key, q.exchange, q.noWait, nil); err != nil {
 			return fmt.Errorf("bind %s to %s by %s: %w", q.name, q.exchange, key, err)
 		}
 	}
@@ -199,9 +208,10 @@ func DeclareAgentQueues(ctx context.Context, s *Session, ids []string) error {
 	}
 	for batch := range slices.Chunk(ids, 100) {
 		err := s.call(ctx, func(ch *amqp.Channel) error {
-			for _, id := range batch {
+			for i, id := range batch {
+				// A restarted hub refuses agents until it has their queues, and round trips to it are slow while they all try.
 				q := queueSpec{name: AgentQueue(id), args: bounded(agentQueueLength, agentQueueTTL),
-					exchange: ExchangeOrders, keys: []string{id}}
+					exchange: ExchangeOrders, keys: []string{id}, noWait: s.IsHub() && i < len(batch)-1}
 				if err := q.declare(ch); err != nil {
 					return err
 				}

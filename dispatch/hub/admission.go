@@ -1,7 +1,6 @@
 package hub
 
 import (
-	"context"
 	"net"
 	"net/netip"
 	"time"
@@ -10,7 +9,7 @@ import (
 	"github.com/muster-hq/muster/internal/limits"
 )
 
-// silentConns are the connections of Serve that have sent no login yet, by address, the oldest first. Hub.mu protects it.
+// silentConns are the connections of Serve that have sent no login and do not wait for their turn, by address, the oldest first. Hub.mu protects it.
 type silentConns struct {
 	n  int
 	by map[string][]*conn
@@ -80,40 +79,29 @@ func (h *Hub) admit(c *conn) bool {
 	h.wg.Add(1) // under mu, so never while stop waits
 	h.conns[c] = true
 	if !c.trusted {
-		if oldest := h.silent.add(c, h.cfg.Limits.SilentConnections); oldest != nil {
-			h.report(oldest, "connections that have not logged in")
-			oldest.abort()
-		}
+		h.addSilent(c)
 	}
 	return true
 }
 
-// waitForLogin waits until the login of a connection may be checked. Addresses take turns, so many logins from one do not delay
-// those from others.
-func (h *Hub) waitForLogin(ctx context.Context, c *conn, user string) *amqpError {
+// addSilent registers a connection from which the hub awaits something before its login. The caller holds Hub.mu.
+func (h *Hub) addSilent(c *conn) {
+	if oldest := h.silent.add(c, h.cfg.Limits.SilentConnections); oldest != nil {
+		h.report(oldest, "connections that have not logged in")
+		oldest.abort()
+	}
+}
+
+// beginLogin records that a connection has sent its login. It refuses a user that does so too often from that address.
+func (h *Hub) beginLogin(c *conn, user string) *amqpError {
 	h.mu.Lock()
 	h.silent.remove(c)
 	h.mu.Unlock()
-	refuse := func(limit string) *amqpError {
-		h.report(c, limit)
-		return amqpErrorf(codeAccessRefused, "Login was refused: too many %s, try again later", limit)
+	if h.userLogins.Take(c.address+" "+user, 1) == 0 {
+		return nil
 	}
-	if h.userLogins.Take(c.address+" "+user, 1) > 0 {
-		return refuse("logins of this user")
-	}
-	if !h.waitingLogins.Take(1, c.address) {
-		return refuse("logins from this address")
-	}
-	defer h.waitingLogins.Add(-1, c.address)
-	release, err := h.loginTurns.Acquire(ctx, c.address)
-	if err != nil {
-		return refuse("logins at once")
-	}
-	defer release()
-	if !h.logins.wait(ctx, h.cfg.HandshakeTimeout) {
-		return refuse("logins at once")
-	}
-	return nil
+	h.report(c, "logins of this user")
+	return amqpErrorf(codeAccessRefused, "Login was refused: too many logins of this user, try again later")
 }
 
 // register registers a login. It fails if the user or its organization has too many connections.

@@ -47,6 +47,7 @@ type conn struct {
 
 	channels  map[uint16]*channel // written under Hub.mu by run
 	exclusive map[*queue]bool     // under Hub.mu
+	lastBeat  heartbeat           // under Hub.mu
 
 	mu         sync.Mutex
 	closing    bool          // connection.close was sent
@@ -86,10 +87,9 @@ func (c *conn) run(ctx context.Context) {
 
 // start runs the handshake up to connection.open-ok. If it fails, the peer has got the reason.
 func (c *conn) start(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, c.hub.cfg.HandshakeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, c.hub.cfg.HandshakeTimeout*3/2) // with the wait for a turn
 	defer cancel()
-	deadline, _ := ctx.Deadline()
-	err := c.nc.SetDeadline(deadline)
+	err := c.nc.SetDeadline(time.Now().Add(c.hub.cfg.HandshakeTimeout))
 	if err == nil {
 		err = c.readProtocolHeader(ctx)
 	}
@@ -104,7 +104,7 @@ func (c *conn) start(ctx context.Context) error {
 			_ = c.nc.Close() // ends the reader
 		}
 	}()
-	br := bufio.NewReaderSize(c.nc, 16<<10)
+	br := bufio.NewReader(c.nc)
 	c.reader = br
 	if err := c.handshake(ctx, br); err != nil {
 		var ae *amqpError
@@ -121,7 +121,7 @@ func (c *conn) start(ctx context.Context) error {
 func (c *conn) readProtocolHeader(ctx context.Context) error {
 	if c.tls != nil {
 		t := tls.Server(c.nc, c.tls)
-		if err := t.HandshakeContext(ctx); err != nil {
+		if err := t.HandshakeContext(context.WithValue(ctx, connKey{}, c)); err != nil {
 			return fmt.Errorf("tls: %w", err)
 		}
 		c.mu.Lock()
@@ -141,6 +141,9 @@ func (c *conn) readProtocolHeader(ctx context.Context) error {
 	if string(head) != protocolHeader {
 		_, err := io.WriteString(c.nc, protocolHeader) // as AMQP requires
 		return errors.Join(fmt.Errorf("%w: no AMQP 0-9-1 header", errFrame), err)
+	}
+	if c.tls == nil && !c.trusted {
+		return c.waitForTurn(ctx, "")
 	}
 	return nil
 }
@@ -272,7 +275,7 @@ func (c *conn) login(ctx context.Context, d *decoder) error {
 		return amqpErrorf(codeAccessRefused, "Login was refused: the response is not of mechanism PLAIN")
 	}
 	user := string(parts[1])
-	if e := c.hub.waitForLogin(ctx, c, user); e != nil {
+	if e := c.hub.beginLogin(c, user); e != nil {
 		c.countRefusedLogin()
 		return e
 	}

@@ -36,13 +36,18 @@ type Config struct {
 	Auth             Authenticator // required for Serve, unless it is for streams only
 	Log              *slog.Logger  // nil disables it
 	Heartbeat        time.Duration // 15 s; a peer that is silent for two intervals counts as dead
-	HandshakeTimeout time.Duration // from accept to connection.open; 10 s
+	HandshakeTimeout time.Duration // for the first bytes, and from the turn to connection.open; 10 s. The turn may take half of it
 	WriteTimeout     time.Duration // 20 s; a peer that reads nothing for so long counts as dead
 	Limits           limits.Limits // limits.Default()
 	// Organization returns the id of the organization of an agent or token. Nil: each is one of its own.
 	Organization func(bus.Identity) string
-	FrameMax     int // 128 KiB
-	Fault        Fault
+	// IsOrganization reports whether an organization with that id exists. Nil: the claims of bus.OrganizationProtocol are ignored.
+	IsOrganization func(id string) bool
+	// ReportRepeats is how long the hub collects the heartbeats of agents that repeat their previous one, to deliver them as one list of
+	// wire.Repeat. Zero: it delivers each heartbeat, as other brokers do.
+	ReportRepeats time.Duration
+	FrameMax      int // 128 KiB
+	Fault         Fault
 	// Stream gets the connections of Serve that ask for wire.StreamProtocol, after the TLS handshake. They count as not logged in
 	// until it returns. It owns the connection unless it returns an error. Nil: the hub accepts no streams.
 	Stream func(ctx context.Context, conn net.Conn) error
@@ -74,7 +79,7 @@ type Stats struct {
 	Ready, Unacked                 int    // messages
 	Published, Delivered           uint64 // since the start
 	Returned, Dropped              uint64 // since the start; dropped: too old, or beyond a limit
-	LoginsRefused                  uint64 // since the start
+	LoginsRefused, LoginsShed      uint64 // since the start; shed: closed before the handshake
 }
 
 // Hub is the broker. It is safe for concurrent use.
@@ -82,16 +87,14 @@ type Hub struct {
 	cfg Config
 	wg  sync.WaitGroup
 
-	logins        *limiter
-	loginTurns    *limits.Turns  // of addresses
-	waitingLogins *limits.Shares // of addresses
-	userLogins    *limits.Rates  // of a user from an address
-	logged        *limits.Shares // connections of organizations
-	methods       *limits.Rates  // of users
-	bytes         *limits.Rates  // of users
-	reports       *limits.Rates  // of limits in the log
-	fromAgents    *limits.Shares // bytes of messages from users, and those in their send buffers
-	toAgents      *limits.Shares // bytes of messages from the orchestrator, by queue
+	logins     *loginQueue
+	userLogins *limits.Rates  // of a user from an address
+	logged     *limits.Shares // connections of organizations
+	methods    *limits.Rates  // of users
+	bytes      *limits.Rates  // of users
+	reports    *limits.Rates  // of limits in the log
+	fromAgents *limits.Shares // bytes of messages from users, and those in their send buffers
+	toAgents   *limits.Shares // bytes of messages from the orchestrator, by queue
 
 	mu        sync.Mutex // protects the fields below and all exchanges, queues, consumers and deliveries
 	exchanges map[string]*exchange
@@ -100,7 +103,10 @@ type Hub struct {
 	listeners map[net.Listener]bool
 	users     map[string]map[*conn]bool // connections by user name
 	silent    silentConns
-	names     uint64 // last number of a generated name
+	repeating map[*conn]bool // their last heartbeat is for the next report
+	reportDue bool           // a timer runs for it
+	names     uint64         // last number of a generated name
+	swept     time.Time
 	closed    bool
 	stats     Stats // only those since the start
 }
@@ -113,8 +119,7 @@ func New(cfg Config) *Hub {
 	cfg.defaults()
 	l := cfg.Limits
 	h := &Hub{
-		cfg: cfg, logins: newLimiter(l.LoginsPerSecond),
-		loginTurns: limits.NewTurns(1, 1, l.SilentConnections), waitingLogins: limits.NewShares(l.SilentConnections),
+		cfg: cfg, logins: newLoginQueue(l), repeating: map[*conn]bool{},
 		userLogins: limits.NewRates(l.LoginsPerUser, l.ConnectionsPerToken), logged: limits.NewShares(l.Connections),
 		methods:    limits.NewRates(machinesPerToken*l.MessagesPerSecond, int(machinesPerToken*burst*l.MessagesPerSecond)),
 		bytes:      limits.NewRates(float64(machinesPerToken*l.BytesPerSecond), machinesPerToken*burst*l.BytesPerSecond),
@@ -139,8 +144,8 @@ func (h *Hub) Serve(ctx context.Context, ln net.Listener, config *tls.Config) er
 	if h.cfg.Auth == nil && h.cfg.Stream == nil {
 		return errors.New("hub: Config.Auth is not set")
 	}
-	if config != nil && h.cfg.Stream != nil {
-		config = withStreams(config)
+	if config != nil {
+		config = h.serverTLS(config)
 	}
 	return h.serve(ctx, ln, func(nc net.Conn) *conn { return newConn(h, nc, config, false) })
 }
@@ -223,6 +228,7 @@ func (h *Hub) removeConn(c *conn) {
 		return
 	}
 	delete(h.conns, c)
+	delete(h.repeating, c) // the report could arrive after a heartbeat of the agent's next connection
 	h.silent.remove(c)
 	if mine := h.users[c.identity.User]; mine[c] {
 		delete(mine, c)
@@ -247,9 +253,11 @@ func (h *Hub) removeConn(c *conn) {
 	}
 }
 
+const sweepInterval = 2 * time.Second
+
 // sweep drops expired messages, and disconnects deleted users, from time to time.
 func (h *Hub) sweep(ctx context.Context) {
-	ticker := time.NewTicker(2 * time.Second)
+	ticker := time.NewTicker(sweepInterval)
 	defer ticker.Stop()
 	for {
 		select {
@@ -257,6 +265,11 @@ func (h *Hub) sweep(ctx context.Context) {
 			return
 		case now := <-ticker.C:
 			h.mu.Lock()
+			if now.Sub(h.swept) < sweepInterval*3/4 { // by another listener
+				h.mu.Unlock()
+				continue
+			}
+			h.swept = now
 			for _, q := range h.queues {
 				h.expire(q, now)
 			}

@@ -105,15 +105,30 @@ func (ch *channel) header(in *incoming, payload []byte) *amqpError {
 	return nil
 }
 
-// complete routes a complete message, returns it if it is mandatory and has no queue, and confirms it.
+// complete handles a complete message and confirms it.
 func (ch *channel) complete(in *incoming) {
 	ch.dropIncoming()
 	m := &message{exchange: in.exchange, key: in.key, props: in.props.raw, body: in.body, payer: ch.conn.payer,
 		ttl: in.props.expiration, hasTTL: in.props.expires}
-	h := ch.conn.hub
+	h, beat := ch.conn.hub, ch.conn.peekHeartbeat(m)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.stats.Published++
+	switch {
+	case ch.conn.trusted && m.exchange == bus.ExchangeOrders && m.key == bus.KeyRepeats:
+		h.routeRepeated(m)
+	case beat == nil || !h.holdRepeat(ch.conn, beat):
+		ch.route(m, in.mandatory)
+	}
+	if ch.confirming {
+		ch.published++
+		ch.send(basicAck.begin().longlong(ch.published).bit(false))
+	}
+}
+
+// route adds a message to its queues, or returns it if it is mandatory and has none. The caller holds Hub.mu.
+func (ch *channel) route(m *message, mandatory bool) {
+	h := ch.conn.hub
 	queues := h.targets(m)
 	if len(queues) > 0 && ch.conn.identity.Role == bus.RoleEnrolling { // a returned message needs its id
 		m.props = ch.conn.sourceProperties()
@@ -123,7 +138,7 @@ func (ch *channel) complete(in *incoming) {
 			h.report(ch.conn, "messages in queue "+q.name)
 		}
 	}
-	if len(queues) == 0 && in.mandatory {
+	if len(queues) == 0 && mandatory {
 		h.stats.Returned++
 		ch.conn.out.add(func(b []byte) []byte {
 			e := basicReturn.begin().short(codeNoRoute).shortstr("NO_ROUTE").shortstr(m.exchange).shortstr(m.key)
@@ -132,10 +147,6 @@ func (ch *channel) complete(in *incoming) {
 		})
 	}
 	h.enqueueAll(m, queues)
-	if ch.confirming {
-		ch.published++
-		ch.send(basicAck.begin().longlong(ch.published).bit(false))
-	}
 }
 
 // sourceProperties returns the properties that say who sent a message, and from which address. See bus.HubProduct.

@@ -134,10 +134,10 @@ func TestLoginsAreLimited(t *testing.T) {
 	h := start(t, hub.Config{Limits: bounds}, nil)
 	// The first login is allowed at once, the next one only after minutes.
 	must(t, dial(t, h.agents, "agent.1").Close())
-	if _, err := dialErr(h.agents, "agent.2", amqp.Config{}); !bus.IsRefused(err) {
-		t.Errorf("error = %v, want 403", err)
+	if _, err := dialErr(h.agents, "agent.2", amqp.Config{}); err == nil {
+		t.Error("a second login")
 	}
-	if h.Stats().LoginsRefused != 1 {
+	if h.Stats().LoginsShed != 1 {
 		t.Errorf("%+v", h.Stats())
 	}
 	dial(t, h.trusted, "o") // not limited

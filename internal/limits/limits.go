@@ -30,8 +30,8 @@ type Limits struct {
 	Connections         int     // logged in; an organization may use as many as are left
 	ConnectionsPerAgent int     // logged in
 	ConnectionsPerToken int     // of machines that enrol with one token
-	SilentConnections   int     // not logged in yet; an address may use as many as are left, then its oldest ends
-	LoginsPerSecond     float64 // checked; addresses take turns
+	SilentConnections   int     // not logged in yet; an address may use as many as are left, then its oldest ends. As many may wait to log in
+	LoginsPerSecond     float64 // begun; organizations take turns, and in each of them addresses do
 	LoginsPerUser       float64 // per second, of one user from one address
 	Channels            int     // of a connection
 	QueuesPerConnection int     // declared by an enrolling machine
@@ -63,7 +63,7 @@ func Default() Limits {
 		Renderings: 2, Transfers: 8, Requests: 500, Watches: 20_000, RequestsWaiting: 100, APIConnections: 4_000, Passwords: 2, PasswordsWaiting: 200,
 		RequestBytes: 160 << 20, AccountWrites: 1, ErrorsPerSecond: 200, PlatformBytes: 64 << 20, PlatformCalls: 64, PlatformCallsAtOnce: 8,
 		Deliveries: 64, DeliveriesAtOnce: 8, DeliveriesWaiting: 5_000, WebhookRuns: 8,
-		Connections: 20_000, ConnectionsPerAgent: 8, ConnectionsPerToken: 512, SilentConnections: 4_000,
+		Connections: 50_000, ConnectionsPerAgent: 8, ConnectionsPerToken: 512, SilentConnections: 4_000,
 		LoginsPerSecond: 200, LoginsPerUser: 20, Channels: 32, QueuesPerConnection: 4, ConsumersPerQueue: 64, UnackedMessages: 4096,
 		MessageBytes: 20 << 20, QueueBytes: 64 << 20, BrokerBytes: 256 << 20,
 		MessagesPerSecond: 100, BytesPerSecond: 4 << 20, HeartbeatsPerSecond: 1,

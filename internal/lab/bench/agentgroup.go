@@ -111,6 +111,7 @@ func (g *agentGroup) enrol(ctx context.Context, a enrolArgs) error {
 type idleMachine struct {
 	mu                     sync.Mutex
 	address                string // that was dialled last
+	file                   string // its attributes
 	connected              bool
 	lost                   map[string]int
 	dials, writes, actions int
@@ -154,7 +155,7 @@ func (m *idleMachine) count(reset bool) agentCounts {
 	return c
 }
 
-// idleCollection changes nothing, and finds no drift.
+// idleCollection only remembers the one file of its machine.
 type idleCollection struct {
 	name    string
 	machine *idleMachine
@@ -169,16 +170,22 @@ func (idleCollection) Read(context.Context, string) (resource.State, error) {
 }
 
 // Check implements resource.Collection.
-func (idleCollection) Check(context.Context, string, json.RawMessage) (resource.Diff, error) {
-	return resource.Diff{}, nil
+func (c idleCollection) Check(_ context.Context, _ string, want json.RawMessage) (d resource.Diff, _ error) {
+	c.machine.change(func() {
+		if c.name == "files" && c.machine.file != string(want) {
+			d.Add("content", "new", "old")
+		}
+	})
+	return d, nil
 }
 
 // Apply implements resource.Collection.
-func (c idleCollection) Apply(context.Context, string, json.RawMessage) (resource.Diff, error) {
+func (c idleCollection) Apply(ctx context.Context, id string, want json.RawMessage) (resource.Diff, error) {
+	d, err := c.Check(ctx, id, want)
 	if c.name == "files" {
-		c.machine.change(func() { c.machine.writes++ })
+		c.machine.change(func() { c.machine.file, c.machine.writes = string(want), c.machine.writes+1 })
 	}
-	return resource.Diff{}, nil
+	return d, err
 }
 
 // Act implements resource.Actor.

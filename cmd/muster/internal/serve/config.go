@@ -65,6 +65,7 @@ type config struct {
 
 	PlatformAllow, DriverDir string
 	PXE                      pxeConfig
+	Connections              connectionLimits
 
 	version string           // of this program
 	scratch string           // of muster dev: the directory for agents on this machine
@@ -121,6 +122,7 @@ func (c *config) define(s *settings) {
 	s.StringVar(&c.Pprof, "pprof", "", "serve pprof profiles without a login at this loopback address, such as 127.0.0.1:6060")
 	c.defineWeb(s)
 	c.defineDuties(s)
+	c.Connections.define(s)
 	c.PXE.define(s)
 	c.Backup.define(s)
 	s.check(c.checkNode)

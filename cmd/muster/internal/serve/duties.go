@@ -350,6 +350,12 @@ func (k agentKeys) organization(id bus.Identity) string {
 	return ""
 }
 
+// isOrganization reports whether this node knows an organization with that id.
+func (k agentKeys) isOrganization(id string) bool {
+	_, ok := state.VersionOf[model.OrganizationRow](k.n.Local(), id)
+	return ok
+}
+
 func (k agentKeys) find(ctx context.Context, id string, get func(state.Reader, string) (ed25519.PublicKey, error)) (ed25519.PublicKey, error) {
 	key, err := get(k.n.Local(), id)
 	if model.CodeOf(err) == model.NotFound {

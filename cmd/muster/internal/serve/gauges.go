@@ -9,6 +9,7 @@ import (
 
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/cluster/storage"
+	"github.com/muster-hq/muster/dispatch/hub"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/state"
@@ -20,6 +21,7 @@ type gauges struct {
 	server  *server
 	descs   map[string]*prometheus.Desc  // by name without muster_
 	node    atomic.Pointer[cluster.Node] // nil while the server has no core
+	hub     atomic.Pointer[hub.Hub]      // nil while there is none
 	broker  peerExpiry
 	overdue atomic.Value // id of the change that was logged last
 }
@@ -40,6 +42,8 @@ func newGauges(m *server) *gauges {
 	define("disk_needed_bytes", "Free space below which the cluster refuses new data.")
 	define("state_bytes", "Size of the newest snapshot of Raft.")
 	define("bus_up", "1 if the leader can send through the broker, or through at least one embedded hub.")
+	define("hub_connections", "Connections to this node's embedded hub.")
+	define("hub_logins_shed_total", "Connections that this node closed before their handshake, since it was busy or full.")
 	define("agents", "Enrolled agents by state.", "state")
 	define("change_oldest_due_seconds", "Longest time for which a change could have begun on a connected agent, and has not.")
 	define("backup_last_success_timestamp_seconds", "When the last backup succeeded, or 0.", "target")
@@ -78,6 +82,11 @@ func (g *gauges) Collect(out chan<- prometheus.Metric) {
 	}
 	if expires := m.pair.expires(); !expires.IsZero() {
 		set("certificate_expiry_timestamp_seconds", float64(expires.Unix()), "api")
+	}
+	if h := g.hub.Load(); h != nil {
+		stats := h.Stats()
+		set("hub_connections", float64(stats.Connections))
+		out <- prometheus.MustNewConstMetric(g.descs["hub_logins_shed_total"], prometheus.CounterValue, float64(stats.LoginsShed))
 	}
 	if n == nil {
 		return

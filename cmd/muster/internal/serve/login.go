@@ -67,7 +67,7 @@ func (c config) limitConnections(ln net.Listener) (net.Listener, error) {
 	if err != nil {
 		return nil, err
 	}
-	return limits.NewListener(ln, limits.Default().APIConnections, proxies.Trusts), nil
+	return limits.NewListener(ln, c.Connections.API, proxies.Trusts), nil
 }
 
 // withProxyProtocol accepts the PROXY protocol from the trusted proxies. From others its header is an invalid HTTP request.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net"
 	"net/url"
+	"time"
 
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/dispatch/hub"
@@ -60,7 +61,12 @@ func (m *server) serveAgents(ctx context.Context, c *core, auth hub.Authenticato
 	if m.cfg.Bus != "" {
 		auth = nil
 	}
-	c.hub = hub.New(hub.Config{Auth: auth, Stream: streams.Accept, Organization: agentKeys{n}.organization, Log: m.log.With("part", "hub")})
+	log := m.log.With("part", "hub")
+	c.hub = hub.New(hub.Config{
+		Auth: auth, Stream: streams.Accept, Organization: agentKeys{n}.organization, IsOrganization: agentKeys{n}.isOrganization,
+		ReportRepeats: time.Second, Limits: m.cfg.Connections.ofHub(openFilesLimit(), log), Log: log,
+	})
+	m.metrics.gauges.hub.Store(c.hub)
 	c.serve(ctx, m, "the hub for agents", func() error { return c.hub.Serve(ctx, m.busLn, n.BusTLS()) })
 	if m.cfg.Bus == "" {
 		c.serve(ctx, m, "the hub for dispatch", func() error { return c.hub.ServeTrusted(ctx, n.HubListener()) })

@@ -1,0 +1,92 @@
+package dispatch
+
+import (
+	"context"
+	"crypto/ed25519"
+	"crypto/rand"
+	"encoding/json"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/muster-hq/muster/dispatch/bus"
+	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// verifiedHeartbeat is the last heartbeat of an agent that this leader has verified.
+type verifiedHeartbeat struct {
+	wire.Presence
+	digest            string            // see wire.PeekHeartbeat
+	recorded, signing ed25519.PublicKey // the agent's key in the state then, and the one that has signed
+}
+
+// onRepeats handles the report of a hub: each repeat has the effects of the heartbeat that it stands for. The hub is asked for the
+// heartbeats that this leader lacks, so neither side has to know what the other has lost.
+func (d *Dispatcher) onRepeats(ctx context.Context, l *link, data []byte) error {
+	var repeats, unknown []wire.Repeat
+	if err := json.Unmarshal(data, &repeats); err != nil {
+		return model.Errorf(model.Invalid, "report of the hub %s: %s", l.name, err)
+	}
+	for _, r := range repeats {
+		a, ok := state.Get[model.Agent](d.cfg.Store.Local(), r.Agent)
+		if !ok {
+			continue
+		}
+		hb, ok := d.presence.lastHeartbeat(a.ID)
+		if !ok || hb.digest != r.Digest || !a.PublicKey.Equal(hb.recorded) && !a.PublicKey.Equal(hb.signing) {
+			unknown = append(unknown, r)
+			continue
+		}
+		hb.Age = r.Age
+		d.followHeartbeat(ctx, l, a, hb)
+	}
+	if len(unknown) == 0 {
+		return nil
+	}
+	err := l.withTimeout(ctx, func(ctx context.Context) error {
+		return l.session.Publish(ctx, bus.ExchangeOrders, bus.KeyRepeats, false, model.ToJSON(unknown))
+	})
+	if err != nil {
+		d.log.Debug("heartbeats not requested; their next repeats are", "hub", l.name, "error", err)
+	}
+	return nil
+}
+
+// markers are messages that the leader sends itself through the queue of heartbeats. When one arrives, the leader has handled the
+// heartbeats from before it.
+type markers struct {
+	prefix string // other leaders and links have another one
+	began  time.Time
+}
+
+// markerKey is the routing key of markers. The id of an agent is hexadecimal.
+func markerKey() string { return bus.RoutingKey("leader", bus.TopicPresence) }
+
+func newMarkers() markers { return markers{rand.Text() + " ", time.Now()} }
+
+// sentAt returns when a marker was sent, or false if it is not one of these.
+func (m markers) sentAt(body []byte) (time.Time, bool) {
+	text, mine := strings.CutPrefix(string(body), m.prefix)
+	after, err := strconv.ParseInt(text, 10, 64)
+	return m.began.Add(time.Duration(after)), mine && err == nil
+}
+
+// sendMarkers sends a marker at once, and then twice in each interval of heartbeats, until ctx ends.
+func (d *Dispatcher) sendMarkers(ctx context.Context, l *link) {
+	ticker := time.NewTicker(d.cfg.Heartbeat / 2)
+	defer ticker.Stop()
+	for {
+		body := fmt.Appendf(nil, "%s%d", l.markers.prefix, time.Since(l.markers.began))
+		if err := l.session.Publish(ctx, bus.ExchangeAgents, markerKey(), false, body); err != nil && ctx.Err() == nil {
+			d.log.Debug("marker not published", "hub", l.name, "error", err)
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-ticker.C:
+		}
+	}
+}
