@@ -192,12 +192,22 @@ func (d *Dispatcher) record(ctx context.Context, log *slog.Logger, m bus.Deliver
 		d.dropExcess(ctx, log, m, from)
 		return false
 	}
-	if !d.work.add(ctx, from, key, len(m.Body), func(done func()) { d.settle(ctx, log, m, work(), done) }) {
+	if d.work.add(ctx, from, key, len(m.Body), func(done func()) { d.settle(ctx, log, m, work(), done) }) {
+		return true
+	}
+	if d.work.pending(key) > usualPending {
 		d.dropExcess(ctx, log, m, from)
 		return false
 	}
+	if d.excessReports.Take("organization "+from.organization, 1) == 0 {
+		log.Warn("a limit is reached: too many messages of an organization wait; its agents repeat what is dropped", "organization", from.organization)
+	}
+	d.settle(ctx, log, m, nil, func() {})
 	return true
 }
+
+// usualPending is how many messages of one sender may wait at a busy leader, such as a result and its repeats, without being its fault.
+const usualPending = 8
 
 // dropExcess drops a message of a sender that sends too much. The log and the host's log get one line in a while.
 func (d *Dispatcher) dropExcess(ctx context.Context, log *slog.Logger, m bus.Delivery, from sender) {

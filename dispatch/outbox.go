@@ -315,6 +315,9 @@ func (o *outbox) publish(ctx context.Context, view *state.View, order *model.Ord
 		}
 		return
 	}
+	if again && !order.Cancel && o.d.work.pending(order.AgentID) > 0 {
+		return // its result probably waits here, and a repeat would add another
+	}
 	body, err := encodeOrder(view, order)
 	if err != nil {
 		log.Error("cannot encode an order", "error", err)

@@ -1,6 +1,7 @@
 package dispatch
 
 import (
+	"bytes"
 	"context"
 	"crypto/ed25519"
 	"crypto/rand"
@@ -36,7 +37,7 @@ func (d *Dispatcher) onRepeats(ctx context.Context, l *link, data []byte) error 
 			continue
 		}
 		hb, ok := d.presence.lastHeartbeat(a.ID)
-		if !ok || hb.digest != r.Digest || !a.PublicKey.Equal(hb.recorded) && !a.PublicKey.Equal(hb.signing) {
+		if !ok || hb.digest != r.Digest || !bytes.Equal(a.PublicKey, hb.recorded) && !bytes.Equal(a.PublicKey, hb.signing) {
 			unknown = append(unknown, r)
 			continue
 		}

@@ -62,6 +62,16 @@ func (w *workQueues) add(ctx context.Context, from sender, key string, size int,
 	return true
 }
 
+// pending returns the number of functions with a key that wait or run.
+func (w *workQueues) pending(key string) int {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if queue, running := w.queues[key]; running {
+		return len(queue) + 1
+	}
+	return 0
+}
+
 // runQueue runs the functions with a key until there are none. After the end of the term they fail at once.
 func (w *workQueues) runQueue(ctx context.Context, organization, key string) {
 	for {
