@@ -122,8 +122,10 @@ func TestLeaderGetsOnlyHeartbeatsThatItLacks(t *testing.T) {
 			}
 		}
 		check("while nothing changed", 0, 0)
+		r.stopDispatch()
+		advance(100 * time.Second) // reports wait for the next leader
 		r.newTerm()
-		check("after an election", 1, 1)
+		check("after an election", 1, 2) // the agent may send one while the leader asks
 		r.hub.Load().Kill()
 		r.startHub()
 		check("after the loss of the hub", 1, 2) // the second says that the policy has come

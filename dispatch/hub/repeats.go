@@ -18,7 +18,7 @@ const (
 
 // heartbeat is a message of an agent with the topic bus.TopicPresence.
 type heartbeat struct {
-	message *message
+	message *message // nil once the leader has asked for it
 	wire.Repeat
 }
 
@@ -83,6 +83,7 @@ func (h *Hub) routeRepeated(request *message) {
 		for c := range h.users[bus.AgentUser(r.Agent)] {
 			if last := c.lastBeat; last.message != nil && last.Digest == r.Digest {
 				delete(h.repeating, c)
+				c.lastBeat.message = nil // a new leader asks once for each report that has waited
 				h.enqueueAll(last.message, h.targets(last.message))
 			}
 		}
