@@ -70,7 +70,7 @@ func (r *run) measureOrganizations(ctx context.Context, l lone) error {
 	for i := range idle {
 		var err, failed error
 		if i == 1 {
-			err = fleetseed.EditSite(ctx, l.Site, r.bin, func(store state.Updater) error { return fleetseed.Organizations(ctx, store, "admin", count) })
+			err = fleetseed.EditSite(ctx, l.Site, r.bin, func(store state.Updater) error { return fleetseed.Organizations(ctx, store, count) })
 		}
 		if err = errors.Join(err, l.settle(ctx)); err != nil {
 			return err

@@ -66,7 +66,7 @@ func NewAged(ctx context.Context, store *Offline, name string, hosts, planned in
 }
 
 func (a *Aged) createShared(tx *state.Tx, name string) error {
-	org, err := orchestrate.CreateOrganization(tx, model.Organization{Name: name}, "", false)
+	org, err := createOrganization(tx, name)
 	if err != nil {
 		return err
 	}
@@ -98,6 +98,15 @@ func (a *Aged) createShared(tx *state.Tx, name string) error {
 		}
 	}
 	return orchestrate.SetQuota(tx, a.org, []byte(`{"hosts": 100000, "bytes": 1000000000000}`))
+}
+
+// createOrganization creates an organization in the name of the user admin, if there is one.
+func createOrganization(tx *state.Tx, name string) (*model.OrganizationRow, error) {
+	creator := ""
+	if user, err := account.UserByName(tx, "admin"); err == nil {
+		creator = user.ID
+	}
+	return orchestrate.CreateOrganization(tx, model.Organization{Name: name}, creator, false)
 }
 
 func publicKey(seed string) ed25519.PublicKey {
@@ -257,15 +266,12 @@ func (a *Aged) report(tx *state.Tx, i int) error {
 	return err
 }
 
-// Organizations creates organizations in the name of a user. Each has five hosts as those of Seed.
-func Organizations(ctx context.Context, store state.Updater, user string, count int) error {
+// Organizations creates organizations in the name of the user admin. Each has five hosts as those of Seed.
+func Organizations(ctx context.Context, store state.Updater, count int) error {
 	for i := range count {
 		name := fmt.Sprintf("customer-%04d", i)
 		err := store.Update(ctx, func(tx *state.Tx) error {
-			creator, err := account.UserByName(tx, user)
-			if err == nil {
-				_, err = orchestrate.CreateOrganization(tx, model.Organization{Name: name}, creator.ID, false)
-			}
+			_, err := createOrganization(tx, name)
 			return err
 		})
 		if err == nil {
