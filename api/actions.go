@@ -240,7 +240,7 @@ func (at scope) mayAct(r state.Reader, h *model.HostRow, a *model.HostAction) er
 
 // completePlan adds to the plan of a dry run its groups and waves, and what an action found out about its selection.
 func (c *call) completePlan(plan *model.Plan) {
-	plan.Groups, plan.Adoption = orchestrate.GroupHosts(plan.Hosts), c.adoption
+	plan.Groups, plan.Adoption, plan.Gates = orchestrate.GroupHosts(plan.Hosts), c.adoption, c.gates.notes
 	if c.rollout != nil {
 		plan.Waves = c.rollout.Waves
 		plan.ByEnvironment = len(c.rollout.Environments) > 0

@@ -32,7 +32,7 @@ func (c *call) record(at scope, object string) model.AuditRecord {
 	if i := strings.LastIndex(about, "/_"); i >= 0 && strings.HasSuffix(object, c.segs[len(c.segs)-1]) {
 		about = about[:i] // the name's last part is the action, which is recorded separately
 	}
-	rec.Message = cmp.Or(c.summary, c.action()+" "+about)
+	rec.Message = cmp.Or(c.summary, c.action()+" "+about) + c.gates.audited
 	return rec
 }
 

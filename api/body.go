@@ -82,7 +82,7 @@ func (c *call) admitDecoding() error {
 // readBody reads and checks the body, in the turns that its size needs. The caller has checked the rights.
 func (c *call) readBody() error {
 	want := c.endpoint.body
-	if want == noBody {
+	if want == noBody || c.gates.stored != nil {
 		return nil
 	}
 	if coding := c.req.Header.Get("Content-Encoding"); coding != "" && coding != "identity" { // gzip and zstd are already decoded

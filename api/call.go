@@ -48,6 +48,8 @@ type call struct {
 	fetched  []byte          // the drifted file of a machine
 	adoption *model.Adoption // of drift
 
+	gates gating
+
 	site       string // whose writes the request has run
 	partOfSite bool   // the call is one of them, so it has no rollout of its own
 }
@@ -73,7 +75,7 @@ func (s *Server) serve(g *gin.Context) {
 		g.Writer.WriteHeaderNow()
 		return
 	}
-	response, err := c.recovered()
+	response, err := c.recovered(c.answer)
 	c.endComputation()
 	if err == nil && !response.sent {
 		if c.compressible(response) {
@@ -117,7 +119,7 @@ func (c *call) log(status int) {
 }
 
 // recovered runs answer, and turns panics and timeouts into errors.
-func (c *call) recovered() (response reply, err error) {
+func (c *call) recovered(answer func() (reply, error)) (response reply, err error) {
 	defer func() {
 		if p := recover(); p == http.ErrAbortHandler { //nolint:errorlint // net/http compares it so, too
 			panic(p)
@@ -128,7 +130,7 @@ func (c *call) recovered() (response reply, err error) {
 			response, err = reply{}, model.Errorf(model.Internal, "panic")
 		}
 	}()
-	response, err = c.answer()
+	response, err = answer()
 	return response, c.timeout(err)
 }
 
@@ -154,6 +156,9 @@ func (c *call) answer() (reply, error) {
 	}
 	if err := c.srv.cross.Check(c.req); err != nil {
 		return reply{}, model.Errorf(model.Forbidden, "requests from pages of other sites are refused")
+	}
+	if err := c.validateGateParameters(); err != nil {
+		return reply{}, err
 	}
 	dry, err := c.wantsDryRun()
 	if err = cmp.Or(err, c.validatePlanParameter()); err != nil {

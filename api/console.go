@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"net/http"
@@ -16,6 +17,7 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/document"
+	"github.com/muster-hq/muster/fsm/rules/gate"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -137,7 +139,7 @@ func relayVNC(c *call, view *state.View, at scope) (any, error) {
 		return nil, err
 	}
 	i, err := c.machineWithScreen(view, at)
-	if err != nil {
+	if err := cmp.Or(err, gate.CheckSession(view, at.host, c.caller.jobActor())); err != nil {
 		return nil, err
 	}
 	var wg sync.WaitGroup
@@ -215,7 +217,7 @@ func (c *call) waitForRevocation(ctx context.Context, first *state.View, instanc
 		ws := state.NewWatchSet()
 		view := c.srv.cfg.Store.Local().WithTime(first.Now().Add(time.Since(began))).Watched(ws)
 		at, err := c.scope(view)
-		if err != nil || c.caller.checkStillValid(view) != nil {
+		if err != nil || c.caller.checkStillValid(view) != nil || gate.CheckSession(view, at.host, c.caller.jobActor()) != nil {
 			return true
 		}
 		if i, err := c.machineWithScreen(view, at); err != nil || i.ID != instanceID {

@@ -51,8 +51,12 @@ const devDiscovery = inAcme + "/environments/Dev/discovery"
 
 // newDiscoverySite returns a site in whose environment Dev machines with these names wait. The code of each is codeOf its position.
 func newDiscoverySite(t *testing.T, names ...string) *site {
+	return newDiscoverySiteWith(t, nil, names...)
+}
+
+func newDiscoverySiteWith(t *testing.T, change []func(*api.Config), names ...string) *site {
 	w := &waitingList{}
-	s := newSite(t, func(c *api.Config) { c.Discovery = w }).seed()
+	s := newSite(t, append(change, func(c *api.Config) { c.Discovery = w })...).seed()
 	org, _ := lookup.OrganizationByName(s.db.Local(), "acme")
 	env, _ := lookup.ByName[model.EnvironmentRow](s.db.Local(), org.ID, "Dev")
 	w.mu.Lock()

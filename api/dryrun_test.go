@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-hq/muster/api"
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
@@ -53,8 +54,8 @@ var tried = map[string]string{
 const described = `{"description": "tried"}`
 
 // siteForEveryWrite returns the routes that write, and a site with the objects that they name.
-func siteForEveryWrite(t *testing.T) (s *site, routes []spec.Route) {
-	s = newDiscoverySite(t, "found")
+func siteForEveryWrite(t *testing.T, change ...func(*api.Config)) (s *site, routes []spec.Route) {
+	s = newDiscoverySiteWith(t, change, "found")
 	s.seedTypes()
 	s.play([]exchange{
 		{"POST", web1 + "/applications/", `{"application": "web"}`, 201, ""},
@@ -72,6 +73,7 @@ func siteForEveryWrite(t *testing.T) (s *site, routes []spec.Route) {
 	s.answer(s.startRun("web1"), "web1", "ps", "[]")
 	seeded["run"] = s.startRun("web1")
 	rollouts := s.seedRollouts()
+	seeded["request"] = s.seedRequest()
 	for _, r := range spec.Routes() {
 		if !r.Built() || r.Name == "host.preview" || r.Name == "organizations.export" || r.Method == spec.GET && !strings.Contains(r.Name, ".link.") && r.Name != "links.show" {
 			continue

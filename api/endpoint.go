@@ -39,6 +39,7 @@ type endpoint struct {
 	copies       bool // copies what the caller can read, so its links are not checked
 	setsLinks    bool // the body is a setting, so the caller changed its link on purpose
 	overQuota    bool // works although a quota is used up, since it stops work
+	decides      bool // about a stored request, so it is not stored itself
 	dryRunField  bool // the body may ask for a dry run, too
 	siteLog      bool // recorded in the site's log, since the organization's log is deleted
 

@@ -22,7 +22,7 @@ func endpoints() map[string]endpoint {
 		discoveryEndpoints(), orchestrationRunEndpoints(), pipelineEndpoints(),
 		sshEndpoints(),
 		tenantEndpoints(),
-		rolloutEndpoints(), actionEndpoints(), siteEndpoints(), libraryEndpoints(),
+		rolloutEndpoints(), storedRequestEndpoints(), actionEndpoints(), siteEndpoints(), libraryEndpoints(),
 		documentEndpoints(), runEndpoints(), designEndpoints(),
 		hostEndpoints(), contextEndpoints(), instanceEndpoints(), changeEndpoints(), complianceEndpoints(),
 		applicationEndpoints(), fileEndpoints(), treeEndpoints(), parameterEndpoints(), userEndpoints(), enrolEndpoints(), clusterEndpoints(), eventEndpoints(), snapshotEndpoints(), previewEndpoints(), auditEndpoints(), quotaEndpoints(), documentationEndpoints(),

@@ -1,6 +1,8 @@
 package api
 
 import (
+	"cmp"
+
 	"github.com/muster-hq/muster/api/auth"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/account"
@@ -37,7 +39,8 @@ func keyEndpoints() map[string]endpoint {
 			return list(account.ApplicationKeys(r, at.org.ID)), nil
 		}),
 		"applicationkeys.create": creating(auth.Manage, holdsSecrets, withBody(func(c *call, tx *state.Tx, at scope, doc model.ApplicationKey) (any, error) {
-			return account.CreateApplicationKey(tx, at.org.ID, doc, c.caller.name)
+			key, err := account.CreateApplicationKey(tx, at.org.ID, doc, c.caller.name)
+			return key, cmp.Or(err, c.ownKeys(tx))
 		})),
 		"applicationkeys.show": reading(auth.Read, holdsSecrets, func(c *call, r state.Reader, at scope) (any, error) {
 			return account.GetApplicationKey(r, at.org.ID, c.params["key"])
@@ -46,7 +49,8 @@ func keyEndpoints() map[string]endpoint {
 			return account.UpdateApplicationKey(tx, at.org.ID, c.params["key"], c.body)
 		}),
 		"applicationkeys.reset": acting(auth.Manage, holdsSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
-			return account.ResetApplicationKey(tx, at.org.ID, c.params["key"])
+			key, err := account.ResetApplicationKey(tx, at.org.ID, c.params["key"])
+			return key, cmp.Or(err, c.ownKeys(tx))
 		}),
 		"applicationkeys.delete": acting(auth.Manage, noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
 			return nil, account.DeleteApplicationKey(tx, at.org.ID, c.params["key"])

@@ -70,6 +70,7 @@ func newTwoOrganizations(t testing.TB) *twoOrganizations {
 	w.acme["rollout"] = s.raw("PUT", web1+"/applications/web/services/nginx/_restart", "").header.Get(spec.HeaderRollout)
 	s.play([]exchange{{"POST", "/organizations/acme/jobs/", `{"name": "nightly", "action": "STOP_HOST", "input": "organizations/acme/environments/Dev/hosts/web1"}`, 201, ""}})
 	s.play([]exchange{{"POST", copies, `{"published": "node-exporter"}`, 201, ""}})
+	w.acme["request"], w.ours["request"] = s.seedRequest(), "-"
 	w.seedRival()
 	maps.Copy(w.acme, s.seedInventory())
 	maps.Copy(w.acme, s.seedSession())

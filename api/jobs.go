@@ -24,16 +24,22 @@ func (c caller) jobActor() model.JobActor {
 	return m
 }
 
+// callerOfActor returns an actor as if it had just logged in, or false if it was deleted or has expired.
+func callerOfActor(r state.Reader, m model.JobActor) (caller, bool) {
+	if user, ok := state.Get[model.UserRow](r, m.UserID); ok {
+		return caller{name: user.Username, user: user, hasCodes: true}, true
+	}
+	if k, ok := state.Get[model.ApplicationKeyRow](r, m.KeyID); ok && (k.Expires.IsZero() || r.Now().Before(k.Expires)) {
+		return caller{name: "key " + k.Name, key: k}, true
+	}
+	return caller{}, false
+}
+
 // scopeOfActor returns the current rights of a job's actor. A user that was deleted, or a key that has expired, has none.
 func scopeOfActor(r state.Reader, m model.JobActor, orgID string) (at scope, ok bool) {
-	var c caller
-	if m.UserID != "" {
-		c.user, _ = state.Get[model.UserRow](r, m.UserID)
-	} else if k, ok := state.Get[model.ApplicationKeyRow](r, m.KeyID); ok && (k.Expires.IsZero() || r.Now().Before(k.Expires)) {
-		c.key = k
-	}
+	c, exists := callerOfActor(r, m)
 	org, ok := state.Get[model.OrganizationRow](r, orgID)
-	if !ok || c.user == nil && c.key == nil {
+	if !ok || !exists {
 		return scope{}, false
 	}
 	at = scope{org: org, grants: c.grantsOf(r, orgID)}

@@ -122,6 +122,9 @@ func (c *contract) check(method, path string, request []byte, a answer) error {
 	if a.status == http.StatusOK && (method != http.MethodGet || route.Writes) && json.Unmarshal([]byte(a.body), &plan) == nil && plan.DryRun {
 		return c.judge("/components/schemas/Plan", []byte(a.body))
 	}
+	if a.status == http.StatusAccepted && a.body != "" {
+		return c.judge("/components/schemas/StoredRequest", []byte(a.body))
+	}
 	status := strconv.Itoa(a.status)
 	response, ok := op.Responses[status]
 	if !ok {

@@ -205,7 +205,13 @@ func (c *call) controlRollout(tx *state.Tx, at scope, verb string) (any, error) 
 	if err != nil {
 		return nil, err
 	}
-	switch bound := verb == rollout.VerbResume && ro.Plan != ""; {
+	bound := verb == rollout.VerbResume && ro.Plan != ""
+	if bound && (tx.IsDryRun() || c.query.Has(spec.ParamPlan)) {
+		if err := c.declareNewPlan(tx, ro); err != nil {
+			return nil, err
+		}
+	}
+	switch {
 	case bound && tx.IsDryRun():
 		c.selection, err = c.world().PreviewRest(tx, *ro, at.mayRead)
 	case tx.IsDryRun():

@@ -20,6 +20,7 @@ import (
 	"github.com/muster-hq/muster/api/auth"
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/gate"
 	"github.com/muster-hq/muster/fsm/rules/inventory"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/notify"
@@ -113,7 +114,7 @@ func (c *call) mayUseHost(r state.Reader, orgID, hostID string) error {
 	if err := c.checkNotSuspended(at.org); err != nil {
 		return err
 	}
-	return c.checkSeesMachine(r, at)
+	return cmp.Or(c.checkSeesMachine(r, at), gate.CheckSession(r, at.host, c.caller.jobActor()))
 }
 
 // scopeOfHost returns the scope of a host, without checking rights. Error: NotFound.

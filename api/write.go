@@ -54,6 +54,9 @@ func (c *call) runWrite(view *state.View) (reply, error) {
 		mark = true
 		index, err = c.srv.cfg.Store.UpdateIndex(c.req.Context(), once)
 	}
+	if held, ok := errors.AsType[*heldError](err); ok {
+		return c.storeHeld(held, key)
+	}
 	if err != nil {
 		return reply{}, err
 	}
@@ -134,7 +137,7 @@ func (c *call) writeOnce(tx *state.Tx, key *idempotencyKey, mark bool) (reply, e
 	if err := c.audit(tx, at, response); err != nil {
 		return reply{}, err
 	}
-	c.warnings = slices.Concat(changeWarnings(tx, at), c.machineWarnings, c.triggerWarnings(false))
+	c.warnings = slices.Concat(changeWarnings(tx, at), c.machineWarnings, c.triggerWarnings(false), c.gates.notes)
 	return response, key.keep(tx, response, c, at)
 }
 
@@ -204,7 +207,10 @@ func (c *call) checkedWrite(tx *state.Tx, write writeFunc) (at scope, value any,
 	if err := c.beginRollout(tx, at); err != nil {
 		return at, nil, err
 	}
-	return at, value, c.triggerRuns(tx, at)
+	if err := c.triggerRuns(tx, at); err != nil {
+		return at, nil, err
+	}
+	return at, value, c.checkGates(tx, at)
 }
 
 // maxNamed is how many hosts an error lists.

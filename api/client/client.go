@@ -7,7 +7,8 @@
 // and send it back, with [SaveTag] and [IfMatch] if others may write it too. To send only some fields, or to choose the route
 // at run time, use [Client.Call].
 //
-// Errors of the server are of type *model.Error: see model.CodeOf.
+// Errors of the server are of type *model.Error: see model.CodeOf. A write that must wait for approval or for its time returns a
+// [*StoredError].
 package client
 
 import (
@@ -49,7 +50,7 @@ type Config struct {
 	// Plan is the id of a dry run's plan. Each write that would do something else fails with model.Conflict. To bind one write of
 	// many, use WithPlan.
 	Plan string
-	// Waves has the parameters batch, max_failures, canary, check and soak for all writes.
+	// Waves has the parameters batch, max_failures, canary, check, soak, at and emergency for all writes.
 	Waves url.Values
 	// Warn gets the warnings of a write. It may be nil, and may be called concurrently.
 	Warn func(warnings []string)
@@ -312,6 +313,9 @@ func (c *Client) once(ctx context.Context, method, path string, body []byte, con
 	if err != nil {
 		return response{}, c.connectionError(ctx, resp.Request, err)
 	}
+	if resp.StatusCode == http.StatusAccepted && len(b) > 0 { // work of drivers is accepted without a body
+		return response{}, storedError(b)
+	}
 	return response{b, resp.Header}, c.planError(b)
 }
 
@@ -329,8 +333,9 @@ func (c *Client) do(ctx context.Context, with *http.Client, method, path string,
 	if op.IfMatch != "" {
 		req.Header.Set("If-Match", op.IfMatch)
 	}
+	req.Header.Set("Prefer", spec.PreferAsync)
 	if op.Strict {
-		req.Header.Set("Prefer", spec.PreferStrict)
+		req.Header.Add("Prefer", spec.PreferStrict)
 	}
 	c.authorize(req, op.Code)
 	if op.Password != "" {

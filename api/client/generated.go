@@ -3930,6 +3930,54 @@ func (c *Client) GetTimeline(ctx context.Context, org string, env string, host s
 	return result[spec.Timeline](ctx, c.request("host.timeline.show", "", opts, org, env, host))
 }
 
+// ListStoredRequests returns the writes that were stored to run later, the newest first.
+//
+//	GET /organizations/{org}/requests
+//
+// Options:
+//   - [WithState]: Only requests in this state.
+func (c *Client) ListStoredRequests(ctx context.Context, org string, opts ...Option) ([]model.StoredRequest, error) {
+	return items[model.StoredRequest](ctx, c.request("requests.list", "", opts, org))
+}
+
+// GetStoredRequest returns a stored write, and its plan if the caller could make it.
+//
+//	GET /organizations/{org}/requests/{request}
+func (c *Client) GetStoredRequest(ctx context.Context, org string, request string, opts ...Option) (model.StoredRequest, error) {
+	return result[model.StoredRequest](ctx, c.request("requests.show", "", opts, org, request))
+}
+
+// ApproveStoredRequest approves the write of another person, and runs it if it is due. The state of the result says whether it has run.
+//
+//	PUT /organizations/{org}/requests/{request}/_approve
+func (c *Client) ApproveStoredRequest(ctx context.Context, org string, request string, opts ...Option) (model.StoredRequest, error) {
+	return result[model.StoredRequest](ctx, c.request("requests.approve", "", opts, org, request))
+}
+
+// RejectStoredRequest ends a stored write without running it.
+//
+//	PUT /organizations/{org}/requests/{request}/_reject
+//
+// Options:
+//   - [WithReason]: Why, for the person who made the request.
+func (c *Client) RejectStoredRequest(ctx context.Context, org string, request string, opts ...Option) (model.StoredRequest, error) {
+	return result[model.StoredRequest](ctx, c.request("requests.reject", "", opts, org, request))
+}
+
+// WithdrawStoredRequest ends a stored write of the caller without running it.
+//
+//	PUT /organizations/{org}/requests/{request}/_withdraw
+func (c *Client) WithdrawStoredRequest(ctx context.Context, org string, request string, opts ...Option) (model.StoredRequest, error) {
+	return result[model.StoredRequest](ctx, c.request("requests.withdraw", "", opts, org, request))
+}
+
+// RequestSessions asks for an hour of sessions on a host whose environment needs approval for them.
+//
+//	PUT /organizations/{org}/environments/{env}/hosts/{host}/ssh/_request
+func (c *Client) RequestSessions(ctx context.Context, org string, env string, host string, opts ...Option) (spec.SessionGrant, error) {
+	return result[spec.SessionGrant](ctx, c.request("host.ssh.request", "", opts, org, env, host))
+}
+
 // AdoptDrift changes the description to match a drifted resource. A dry run returns the proposal that the body must name.
 //
 //	PUT /organizations/{org}/environments/{env}/hosts/{host}/drift/_adopt
@@ -4754,6 +4802,9 @@ func WithDescending(value bool) Option { return withQuery("descending", value) }
 // WithDiff sets the query parameter diff.
 func WithDiff(value bool) Option { return withQuery("diff", value) }
 
+// WithEmergency sets the query parameter emergency.
+func WithEmergency(value string) Option { return withQuery("emergency", value) }
+
 // WithEndkey sets the query parameter endkey.
 func WithEndkey(value string) Option { return withQuery("endkey", value) }
 
@@ -4873,6 +4924,9 @@ func WithQ(value string) Option { return withQuery("q", value) }
 
 // WithRead sets the query parameter read.
 func WithRead(value bool) Option { return withQuery("read", value) }
+
+// WithReason sets the query parameter reason.
+func WithReason(value string) Option { return withQuery("reason", value) }
 
 // WithReduce sets the query parameter reduce.
 func WithReduce(value bool) Option { return withQuery("reduce", value) }

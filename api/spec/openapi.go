@@ -194,7 +194,7 @@ func problems(r Route) []int {
 }
 
 // responses returns the possible responses of a route, by status. It leaves out the plan of a dry run: OpenAPI cannot tie a response to a
-// parameter, so generated clients would have to check each result of a write for being a plan.
+// parameter, so generated clients would have to check each result of a write for being a plan. The same holds for a stored request.
 func (s *schemas) responses(r Route) jsonObject {
 	out := jsonObject{}
 	for _, status := range problems(r) {

@@ -70,6 +70,7 @@ func (r Route) Params() []Param {
 	case !r.NoTransaction && strings.HasPrefix(r.Pattern, orgPath):
 		common = waveParams(param[time.Duration]("wait",
 			"Wait up to this long until the changes that the write causes are processed. "+HeaderChanges+" has their progress."))
+		common = append(common, gateParams()...)
 	}
 	if r.MasksSecrets() {
 		common = append(common, obfuscateParam())
@@ -91,7 +92,7 @@ func (r Route) PathParams() []Param {
 		"param": "Name of the parameter.", "svc": "Name of the service.", "pkg": "Name of the package.", "tree": "Name of the tree.",
 		"type": "Collection of the resource, such as files.", "coll": "Collection of the sensor, such as hosts.", "sensor": "Name of the sensor.",
 		"num": "Number of the change.", "rollout": "ID of the rollout.", "flavor": "Name of the flavor.", "run": "ID of the run.",
-		"ctx": "ID of the run.", "stage": "Name of the stage.", "step": "Name of the step.",
+		"ctx": "ID of the run.", "stage": "Name of the stage.", "step": "Name of the step.", "request": "ID of the stored request.",
 		"command": "Name of the inventory command.", "design": "Name of the design document.", "view": "Name of the view.",
 		"uuid": "ID or name of the application.", "token": "Secret of the link.", "link": "Secret of the machine's installer.", "status": "What the installer reports: started, step, question, done or failed.",
 	}

@@ -61,7 +61,7 @@ type Section struct {
 
 // Sections returns the whole table, in the order of the contract.
 func Sections() []Section {
-	return slices.Concat(core(), extended(), own(), rollouts(), answers(), fleet(), inventory(), hostSessions(), ownSiteRoutes(), account())
+	return slices.Concat(core(), extended(), own(), rollouts(), storedRequests(), answers(), fleet(), inventory(), hostSessions(), ownSiteRoutes(), account())
 }
 
 const (

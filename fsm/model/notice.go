@@ -19,6 +19,7 @@ const (
 	NoticeError       = "NOTIFY_ERROR"        // a job, a change or the work on a machine failed
 	NoticeAgent       = "AGENT_MESSAGE"       // an agent connected, disconnected or reported something
 	NoticeQuestion    = "compQuestion"        // a question about drift, a reminder or the answer; not in the contract
+	NoticeGate        = "gate"                // an emergency, or a request that waits or was not run; not in the contract
 	NoticeTest        = "test"                // a test of the channel; not in the contract
 )
 
@@ -100,12 +101,12 @@ func (t ChannelTarget) Shown() string {
 // GetsEvents reports that a channel may be sent events of the whole organization.
 func (n NotificationChannel) GetsEvents() bool { return true }
 
-// Wants reports whether the channel gets notices of an action type. Questions follow drift unless the channel lists them.
+// Wants reports whether the channel gets notices of an action type. Questions follow drift, and gates errors, unless the channel lists them.
 func (n *NotificationChannel) Wants(action string) bool {
 	for _, v := range n.NotifiableViews {
 		if v.ActionType == action {
 			return v.Active && !n.Paused
 		}
 	}
-	return action == NoticeQuestion && n.Wants(NoticeDrift)
+	return action == NoticeQuestion && n.Wants(NoticeDrift) || action == NoticeGate && n.Wants(NoticeError)
 }

@@ -104,6 +104,7 @@ type Environment struct {
 	Hosts        []string  `json:"hosts" readonly:"true"` // names of its hosts
 	Settings     []Setting `json:"settings" createonly:"muster setting"`
 	Waves        Waves     `json:"waves,omitzero"` // for its hosts in writes that change several; default those of the organization
+	Gates        Gates     `json:"gates,omitzero"` // approval, cap and windows for changes to its hosts; an update replaces all three
 	DriftRule
 }
 
@@ -112,6 +113,7 @@ type EnvironmentRow struct {
 	Object
 	Description string `json:"description,omitempty"`
 	Waves       Waves  `json:"waves,omitzero"`
+	Gates       Gates  `json:"gates,omitzero"`
 	DriftRule
 
 	// Deleting is set while the environment is being deleted. It is invisible then.
@@ -124,10 +126,13 @@ func (e *EnvironmentRow) BeingDeleted() bool { return e.Deleting != nil }
 // Table names the table of environments.
 func (*EnvironmentRow) Table() string { return "environment" }
 
-// Ranges returns those of every object; for an environment that is being deleted only those of deletions.
+// Ranges returns those of every object, and the environments with gates; for an environment that is being deleted only those of deletions.
 func (e *EnvironmentRow) Ranges() []string {
 	if e.Deleting != nil {
 		return []string{AllDeleting, DeletingIn(e.OrgID)}
+	}
+	if !e.Gates.IsZero() {
+		return append(e.Object.Ranges(), GatedIn(e.OrgID))
 	}
 	return e.Object.Ranges()
 }

@@ -23,6 +23,8 @@ type Plan struct {
 	Waves  Waves       `json:"waves,omitzero"`
 	// ByEnvironment is whether environments that have waves of their own use those instead.
 	ByEnvironment bool `json:"byEnvironment,omitempty"`
+	// Gates says why the write, or its hosts, would have to wait.
+	Gates []string `json:"gates,omitempty"`
 	// Adoption is the proposal, for a request to adopt drift.
 	Adoption *Adoption `json:"adoption,omitempty"`
 

@@ -49,6 +49,9 @@ type RolloutRow struct {
 	// Author is who wrote its command or Waves.Check. Both run with the rights that the author has in each host's turn.
 	Author JobActor `json:"author,omitzero"`
 
+	Clearance Clearance `json:"clearance,omitzero"`
+	Paced     bool      `json:"paced,omitempty"` // it has waves, since a window or a cap may hold hosts back
+
 	// Environments has the waves of environments that have their own, by id. Their hosts do not count for Waves.
 	Environments map[string]Waves `json:"environments,omitempty"`
 
@@ -180,8 +183,11 @@ func (*RolloutHostRow) Table() string { return "rollouthost" }
 // Key returns RolloutHostKey.
 func (h *RolloutHostRow) Key() string { return RolloutHostKey(h.Rollout, h.HostID) }
 
-// Ranges returns the hosts of the rollout, and those of all rollouts that have not ended.
+// Ranges returns the hosts of the rollout, those of all rollouts that have not ended, and the running ones of the environment.
 func (h *RolloutHostRow) Ranges() []string {
+	if h.State == RolloutRunning {
+		return []string{ObjectsOf(h.Rollout), OpenRolloutHosts, RunningIn(h.EnvID)}
+	}
 	if h.State.Open() {
 		return []string{ObjectsOf(h.Rollout), OpenRolloutHosts}
 	}

@@ -167,6 +167,7 @@ type ApplicationKeyRow struct {
 	Object
 	Description string    `json:"description,omitempty"`
 	Creator     string    `json:"creator"`
+	Person      string    `json:"person,omitempty"` // id of the user who got its secret, also through other keys
 	Created     time.Time `json:"created"`
 	Method      string    `json:"method"`
 	Group       string    `json:"group"`

@@ -29,6 +29,7 @@ type Tx struct {
 	written  map[rowName][]string // by table and range: keys of pending rows that were in it at any time
 	appends  []LogAppend
 	cached   map[any]any // results of Cached
+	notes    []any
 	dryRun   bool
 	limit    int          // of the commit in bytes; 0 for MaxCommit
 	contents []newContent // that PutContent added or keeps

@@ -56,7 +56,7 @@ func (tx *Tx) Atomic(fn func() error) error {
 	for name, p := range tx.writes {
 		saved[name] = *p
 	}
-	appends, contents := slices.Clone(tx.appends), len(tx.contents)
+	appends, contents, notes := slices.Clone(tx.appends), len(tx.contents), len(tx.notes)
 	err := fn()
 	if err == nil {
 		return nil
@@ -69,6 +69,6 @@ func (tx *Tx) Atomic(fn func() error) error {
 			delete(tx.writes, name)
 		}
 	}
-	tx.appends, tx.contents, tx.cached = appends, tx.contents[:contents], nil
+	tx.appends, tx.contents, tx.notes, tx.cached = appends, tx.contents[:contents], tx.notes[:notes], nil
 	return err
 }

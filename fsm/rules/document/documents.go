@@ -87,7 +87,7 @@ func Host(r state.Reader, h *model.HostRow, show lookup.Show) model.Host {
 func Environment(r state.Reader, e *model.EnvironmentRow, show lookup.Show) model.Environment {
 	doc := model.Environment{
 		UUID: e.ID, Version: e.Version, Name: e.Name, Description: e.Description, Organization: lookup.OrganizationName(r, e.OrgID),
-		Hosts: []string{}, Waves: e.Waves, DriftRule: e.DriftRule, Settings: lookup.Settings(r, lookup.OwnerOf(e), show),
+		Hosts: []string{}, Waves: e.Waves, Gates: e.Gates, DriftRule: e.DriftRule, Settings: lookup.Settings(r, lookup.OwnerOf(e), show),
 	}
 	for _, h := range lookup.Hosts(r, e.OrgID, e.ID) {
 		doc.Hosts = append(doc.Hosts, h.Name)

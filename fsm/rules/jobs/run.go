@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/gate"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/notify"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
@@ -80,10 +81,11 @@ func RunDue(tx *state.Tx, id string, w World) error {
 		return nil
 	}
 	tx.SetActor("job " + j.Name)
-	if _, _, err := w.run(tx, j, j.Actor, model.Waves{}); err != nil {
+	held, err := w.runGated(tx, j)
+	if err != nil {
 		return err
 	}
-	return reschedule(tx, j, "")
+	return reschedule(tx, j, held)
 }
 
 // FailDue records why a job that is due could not run, and schedules its next run.
@@ -133,6 +135,7 @@ func Run(tx *state.Tx, id string, actor model.JobActor, waves model.Waves, w Wor
 
 // run does the action of a job, and notes its rollout in j.
 func (w World) run(tx *state.Tx, j *model.JobRow, actor model.JobActor, waves model.Waves) (ro *model.RolloutRow, found model.Plan, err error) {
+	gate.Declare(tx, nil, workOf(&j.Document))
 	switch {
 	case j.Document.Query != "":
 		ro, found, err = w.runOnSelection(tx, j, actor, waves)

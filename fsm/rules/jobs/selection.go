@@ -99,10 +99,11 @@ func onlyDisables(was, is model.Job) bool {
 
 // sameWork reports whether two jobs do the same on the same hosts.
 func sameWork(a, b *model.Job) bool {
-	work := func(j *model.Job) []byte {
-		return model.ToJSON([]any{j.Action, j.Arguments, j.Input, j.Query, j.Canary, j.Check})
-	}
-	return bytes.Equal(work(a), work(b))
+	return bytes.Equal(workOf(a), workOf(b))
+}
+
+func workOf(j *model.Job) []byte {
+	return model.ToJSON([]any{j.Action, j.Arguments, j.Input, j.Query, j.Canary, j.Check})
 }
 
 // checkNoSecrets returns Invalid if an action has the value of a secret setting, since all readers of the organization see jobs.

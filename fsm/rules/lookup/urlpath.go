@@ -43,6 +43,8 @@ func urlPart(row state.Row, readers []state.Reader) string {
 		return "/compliance/"
 	case *model.BusRow:
 		return "/cluster"
+	case *model.StoredRequestRow:
+		return "/requests/" + row.ID
 	case *model.MachineWork:
 		return "/machines/" + row.Key()
 	case *model.Change:

@@ -263,7 +263,9 @@ func (l *HostLister) update(ctx context.Context, key string) error {
 				err = storeHostList(tx, row, value)
 			}
 			if err == nil {
-				_, err = BeginRollout(tx, NewRollout(tx, row.Owner.OrgID), model.Waves{})
+				ro := NewRollout(tx, row.Owner.OrgID)
+				ro.Clearance.AnyTime = true
+				_, err = BeginRollout(tx, ro, model.Waves{})
 			}
 			return err
 		})

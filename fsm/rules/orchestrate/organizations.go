@@ -140,10 +140,10 @@ func CreateEnvironment(tx *state.Tx, orgID string, doc model.Environment) (*mode
 	if _, err := lookup.OrganizationByID(tx, orgID); err != nil {
 		return nil, err
 	}
-	if err := cmp.Or(checkDefaultWaves(doc.Waves), doc.CheckDrift()); err != nil {
+	if err := cmp.Or(checkDefaultWaves(doc.Waves), doc.Gates.Validate(), doc.CheckDrift()); err != nil {
 		return nil, err
 	}
-	e := &model.EnvironmentRow{Object: model.NewObject(orgID, orgID, doc.Name), Description: doc.Description, Waves: doc.Waves, DriftRule: doc.DriftRule}
+	e := &model.EnvironmentRow{Object: model.NewObject(orgID, orgID, doc.Name), Description: doc.Description, Waves: doc.Waves, Gates: doc.Gates, DriftRule: doc.DriftRule}
 	return e, createLinked(tx, e, doc.Settings)
 }
 
@@ -167,6 +167,9 @@ func UpdateEnvironment(tx *state.Tx, orgID, envID string, patch []byte) (*model.
 		return nil, err
 	}
 	e.Waves = paced.Waves
+	if e.Gates, err = mergeGates(e.Gates, patch); err != nil {
+		return nil, err
+	}
 	was, renamed := lookup.Path(tx, e), n.Name != e.Name
 	oldName := e.Name
 	e.Name, e.Description = n.Name, n.Description
@@ -213,7 +216,8 @@ func CloneEnvironment(tx *state.Tx, orgID, envID, name string) (*model.Environme
 		return nil, err
 	}
 	to, err := CreateEnvironment(tx, orgID, model.Environment{
-		Name: name, Description: from.Description, Waves: from.Waves, DriftRule: from.DriftRule, Settings: lookup.OwnSettings(tx, lookup.OwnerOf(from)),
+		Name: name, Description: from.Description, Waves: from.Waves, Gates: from.Gates, DriftRule: from.DriftRule,
+		Settings: lookup.OwnSettings(tx, lookup.OwnerOf(from)),
 	})
 	if err != nil {
 		return nil, err

@@ -53,7 +53,7 @@ func SetWaves(r state.Reader, ro *model.RolloutRow, w model.Waves, several bool)
 	}
 	w.Batch, w.MaxFailures = cmp.Or(w.Batch, defaults.Batch), cmp.Or(w.MaxFailures, defaults.MaxFailures)
 	// The changes of a site are held until all are planned, so that each host gets one.
-	if w = completeWaves(w); w.Batch != model.BatchAll || w.Canary != "" || w.Verifies() || len(ro.Environments) > 0 || ro.Site != "" && ro.LastPlan != "" {
+	if w = completeWaves(w); w.Batch != model.BatchAll || w.Canary != "" || w.Verifies() || len(ro.Environments) > 0 || ro.Paced || ro.Site != "" && ro.LastPlan != "" {
 		ro.Waves, ro.Active = w, true
 	}
 }
@@ -121,6 +121,9 @@ func BeginRollout(tx *state.Tx, ro *model.RolloutRow, asked model.Waves) (bool, 
 	}
 	if ro.Site != "" && len(plans) > 0 {
 		ro.LastPlan = plans[len(plans)-1].Key()
+	}
+	if err := MarkPaced(tx, ro, hostsOf(changes), plans); err != nil {
+		return false, err
 	}
 	SetWaves(tx.Untracked(), ro, asked, hosts > 1)
 	for _, c := range samples {

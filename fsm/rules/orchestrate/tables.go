@@ -78,6 +78,8 @@ func tables() []state.TableDef {
 		internal(sealed, onDisk(state.TableOptions[model.MachineTimeline]{Sealed: func(_ state.Reader, t *model.MachineTimeline) string { return t.OrgID }})),
 		internal(sealed, onDisk(state.TableOptions[model.HostSessionRow]{Sealed: func(_ state.Reader, s *model.HostSessionRow) string { return s.OrgID }}, model.UnclosedHostSessions, model.OpenSessionsOfHost(""))),
 		internal(sealed, state.TableOptions[model.LoginKeys]{}),
+		ofOrganization(sealed, state.AuditNothing, func(r *model.StoredRequestRow) string { return r.OrgID }),
+		internal(inClear, state.TableOptions[model.GateUseRow]{}),
 		internal(hashed, state.TableOptions[model.RegistrationRow]{}),
 		internal(inClear, state.TableOptions[model.LastUseRow]{}),
 		internal(inClear, state.TableOptions[model.AgentSync]{}),

@@ -28,6 +28,7 @@ type Action struct {
 	noAgent    bool // it does not wait for the agent, nor for the end of a pause
 	driver     bool // it ends when the driver has done its work
 	reversible bool // run sets the undo
+	harmless   bool // it changes no machine, so no gate applies
 }
 
 // Route is a route of the API that does an action on one host.
@@ -202,16 +203,16 @@ func driftActions() []Action {
 			optional("for", "length of the waiver, like 7d"), optional("until", "its last day, instead of a length"),
 			typed(model.ArgumentBoolean, optional("any", "also cover later changes of the resource"))),
 		Routes: []Route{{Name: "host.drift.waive", Body: true}},
-		title:  "Waive drift ({reason})", run: (*target).waive, absent: notDrifted, machine: true, noAgent: true,
+		title:  "Waive drift ({reason})", run: (*target).waive, absent: notDrifted, machine: true, noAgent: true, harmless: true,
 	}, {
 		ActionDefinition: operate("revoke", "Revoke a waiver", resource),
 		Routes:           []Route{{Name: "host.drift.revoke", Body: true}},
-		title:            "Revoke the waiver", run: (*target).revoke, absent: "the resource has no waiver", machine: true, noAgent: true,
+		title:            "Revoke the waiver", run: (*target).revoke, absent: "the resource has no waiver", machine: true, noAgent: true, harmless: true,
 	}, {
 		ActionDefinition: operate("ask", "Ask about the drift of a resource", resource, optional("to", "who should answer"),
 			optional("message", "the question"), optional("remind", "time between reminders")),
 		Routes: []Route{{Name: "host.drift.ask", Body: true}},
-		title:  "Ask about drift", run: (*target).ask, absent: notDrifted, machine: true, noAgent: true,
+		title:  "Ask about drift", run: (*target).ask, absent: notDrifted, machine: true, noAgent: true, harmless: true,
 	}}
 }
 
@@ -220,11 +221,11 @@ func hostActions() []Action {
 	return []Action{{
 		ActionDefinition: operate("pause", "Begin a maintenance window", required("for", "its length, like 2h"), optional("reason", "what others read while their changes wait")),
 		Routes:           []Route{{Name: "hosts.pause", Body: true}},
-		title:            "Pause for {for}", run: (*target).pause, noAgent: true,
+		title:            "Pause for {for}", run: (*target).pause, noAgent: true, harmless: true,
 	}, {
 		ActionDefinition: operate("resume", "End the maintenance window"),
 		Routes:           []Route{{Name: "hosts.resume"}},
-		title:            "End the pause", run: onHost(orchestrate.ResumeHost), skip: (*target).notPaused, noAgent: true,
+		title:            "End the pause", run: onHost(orchestrate.ResumeHost), skip: (*target).notPaused, noAgent: true, harmless: true,
 	}, {
 		ActionDefinition: operate("delete", "Delete the host"),
 		Routes:           []Route{{Name: "hosts.delete", Job: model.JobDeleteHost, Edit: true}},
@@ -238,10 +239,12 @@ func machineActions() []Action {
 	plain := func(name, title string, route Route, f func(tx *state.Tx, orgID, hostID string) error) Action {
 		return Action{ActionDefinition: operate(name, title), Routes: []Route{route}, title: title, run: onHost(f), skip: (*target).noMachine, noAgent: true}
 	}
-	lock := func(locked bool) func(tx *state.Tx, orgID, hostID string) error {
-		return func(tx *state.Tx, orgID, hostID string) error {
+	lock := func(name, title string, locked bool) Action {
+		a := plain(name, title, Route{Name: comodit + name}, func(tx *state.Tx, orgID, hostID string) error {
 			return orchestrate.LockInstance(tx, orgID, hostID, locked)
-		}
+		})
+		a.harmless = true
+		return a
 	}
 	destroy := plain("destroy", "Destroy the machine", Route{Name: comodit + "delete", Job: model.JobDeleteInstance}, orchestrate.Destroy)
 	destroy.driver = true
@@ -262,7 +265,7 @@ func machineActions() []Action {
 		},
 		destroy,
 		plain("forget", "Forget the machine", Route{Name: comodit + "forget"}, orchestrate.DeleteInstance),
-		plain("lock", "Lock the machine", Route{Name: comodit + "lock"}, lock(true)),
-		plain("unlock", "Unlock the machine", Route{Name: comodit + "unlock"}, lock(false)),
+		lock("lock", "Lock the machine", true),
+		lock("unlock", "Unlock the machine", false),
 	}
 }

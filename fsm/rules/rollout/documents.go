@@ -252,8 +252,12 @@ func (v Viewer) Hosts(ro *model.RolloutRow, want model.RolloutState) []model.Rol
 }
 
 func (v Viewer) hosts(s status, rows []*model.RolloutHostRow) (docs []model.RolloutHost) {
+	gates := newPacer(v.State, s.RolloutRow)
 	for _, row := range rows {
 		doc := v.host(s, row)
+		if s.stateOf(row) == model.RolloutPending && s.Halt == "" {
+			doc.Reason = cmp.Or(gates.waits(row), doc.Reason)
+		}
 		if s.action.Name == "patch" || s.action.Name == "reboot" || s.Action == nil && len(s.rows) == 1 { // the routes for one host store no action
 			addPatching(v.State, &doc, row)
 		}

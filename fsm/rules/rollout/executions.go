@@ -156,8 +156,8 @@ func (w World) nextExecutions(r state.Reader, s status) step {
 	var next step
 	if ro.InWaves() {
 		next = w.nextWave(r, s)
-	} else if len(ready) > 0 {
-		next = step{rollout: &ro, rows: ready, each: w.release}
+	} else if rows := s.admitted(r, ready); len(rows) > 0 {
+		next = step{rollout: &ro, rows: rows, each: w.release}
 	}
 	switch {
 	case next.rollout != nil || !next.at.IsZero():

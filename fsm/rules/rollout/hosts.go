@@ -14,6 +14,9 @@ import (
 
 // release begins the turn of a host: it lets its held changes go, repeats its failed ones, or carries the action out.
 func (w World) release(tx *state.Tx, ro *model.RolloutRow, decided *model.RolloutHostRow) error {
+	if !pacerIn(tx, ro).take(decided) { // the state on which the step was decided may lack hosts that have begun
+		return nil
+	}
 	if decided.State == model.RolloutFailed && decided.Check == model.CheckFailed { // its work is done
 		decided.State, decided.Wave, decided.Reason, decided.Ended = model.RolloutRunning, ro.Wave, "", time.Time{}
 		return agents.EndRolloutHost(tx, decided, model.RolloutSucceeded, "")
@@ -70,7 +73,7 @@ func (w World) release(tx *state.Tx, ro *model.RolloutRow, decided *model.Rollou
 // act carries the action of a rollout out on a host.
 func (w World) act(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) (err error) {
 	i, had := state.Get[model.InstanceRow](tx, row.HostID)
-	if row.Undo, err = w.carryOut(tx, ro, row.HostID); err != nil || !had || !actionOf(ro).driver {
+	if row.Undo, err = w.carryOutGated(tx, ro, row.HostID); err != nil || !had || !actionOf(ro).driver {
 		return err
 	}
 	if _, has := state.Get[model.InstanceRow](tx, row.HostID); !has {

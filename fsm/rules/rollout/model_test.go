@@ -78,6 +78,7 @@ type fleet struct {
 	decided   *state.View     // the state before the previous move
 	snapshot  []byte
 	saved     promises
+	gating    gating
 	log       []string
 }
 
@@ -132,6 +133,7 @@ func valuesOf(files map[string]string) []string {
 // do makes a move, and checks the promises that hold at all times.
 func (f *fleet) do(m move) error {
 	before, decided := f.DB.Local(), f.decided
+	f.gating.current = m
 	if err := m.op.run(f, m); err != nil {
 		return err
 	}
@@ -152,12 +154,12 @@ func (f *fleet) check() error {
 			return err
 		}
 	}
-	return nil
+	return f.checkBeginnings()
 }
 
 // try runs a transaction that the rules may refuse.
 func (f *fleet) try(what string, write rulestest.Write) (accepted bool, err error) {
-	err = f.Try(write)
+	err = f.Try(f.throughGates(write))
 	if code := model.CodeOf(err); code == model.Conflict || code == model.Invalid || code == model.Unavailable {
 		f.logf("%s: refused: %v", what, err)
 		return false, nil
@@ -196,7 +198,7 @@ func (f *fleet) request(what, value string, w waves, write func(*state.Tx) (id s
 		}
 		f.waiting[s] = value
 	}
-	return nil
+	return f.checkApproval(before, id)
 }
 
 func (f *fleet) ownSetting(s slot) string {
@@ -360,6 +362,9 @@ func (f *fleet) finish() error {
 		f.SetOnline(host, true)
 	}
 	f.Advance(8 * 24 * time.Hour)
+	if f.gates().Windows != nil && f.DB.Now().UTC().Hour() >= 12 {
+		f.Advance(12 * time.Hour)
+	}
 	var open []*model.RolloutRow
 	for range sequenceLength * machines {
 		index := f.DB.Local().Index()

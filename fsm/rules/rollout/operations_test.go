@@ -185,7 +185,7 @@ func (f *fleet) runDuties() error {
 		}
 		_, more, planErr := orchestrate.NewPlanner(f.DB).Step(f.T.Context())
 		idle, err := f.Runner().Step(f.T.Context(), state.NewWatchSet())
-		if err := errors.Join(planErr, err); err != nil {
+		if err := errors.Join(planErr, err, f.checkBeginnings()); err != nil {
 			return err
 		}
 		if f.decided = f.DB.Local(); idle < time.Minute {

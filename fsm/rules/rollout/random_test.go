@@ -51,7 +51,14 @@ func TestRandomSequencesKeepThePromisesOfRollouts(t *testing.T) {
 
 func trySeed(t *testing.T, seed uint64) {
 	t.Helper()
-	moves := randomMoves(seed)
+	tryMoves(t, seed, randomMoves(seed))
+	if seed%2 == 0 {
+		tryMoves(t, seed, withGates(seed, randomMoves(seed)))
+	}
+}
+
+func tryMoves(t *testing.T, seed uint64, moves []move) {
+	t.Helper()
 	if _, err := play(t, moves); err == nil {
 		return
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/gate"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/notify"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
@@ -143,9 +144,9 @@ func (u Runner) advance(ctx context.Context, view *state.View, ro *model.Rollout
 	next := u.World.next(view, load(view, ro))
 	switch {
 	case !next.at.IsZero():
-		return next.at.Sub(view.Now()), nil
+		return gate.UntilWindow(view, ro.OrgID, next.at.Sub(view.Now())), nil
 	case next.rollout == nil:
-		return maxIdle, nil
+		return gate.UntilWindow(view, ro.OrgID, maxIdle), nil
 	}
 	commit := func(tx *state.Tx) error { return next.apply(tx, view) }
 	most := commitHosts

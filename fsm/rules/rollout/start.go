@@ -70,6 +70,9 @@ func (w World) start(tx *state.Tx, ro *model.RolloutRow, hosts []*model.HostRow,
 	if err := w.try(tx, &tried, ids, waves.Canary); err != nil {
 		return found, err
 	}
+	if err := w.prepareGates(tx, ro, ids); err != nil {
+		return found, err
+	}
 	k := actionOf(ro)
 	several := len(hosts) > 1
 	if len(hosts) == 1 {

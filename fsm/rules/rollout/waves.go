@@ -67,7 +67,7 @@ func (w World) nextWork(r state.Reader, s status) step {
 	case ro.InWaves():
 		return w.nextWave(r, s)
 	}
-	if rows := s.in(model.RolloutPending); len(rows) > 0 && ro.Halt == "" {
+	if rows := s.admitted(r, s.in(model.RolloutPending)); len(rows) > 0 && ro.Halt == "" {
 		return step{rollout: &ro, rows: rows, each: w.release}
 	}
 	return step{}
@@ -237,12 +237,12 @@ func (s status) candidates(r state.Reader, onlyRetries bool, n int, wave []*mode
 	slices.SortStableFunc(pending, inTurnOrder)
 	// A share counts only the hosts that have work.
 	working := s.countByWaves(s.where(func(row *model.RolloutHostRow) bool { return !row.Idle && row.State != model.RolloutSkipped }))
-	all, taken := s.countByWaves(s.rows), s.countByWaves(wave)
+	all, taken, gates := s.countByWaves(s.rows), s.countByWaves(wave), newPacer(r, s.RolloutRow)
 	for _, row := range pending {
-		if row.Turn != nil && (len(rows) == n || len(rows) == s.Waves.Size(len(s.rows)) || s.waitsFor(r, row) != "") { // no host passes another
+		if row.Turn != nil && (len(rows) == n || len(rows) == s.Waves.Size(len(s.rows)) || s.waitsFor(r, row) != "" || gates.waits(row) != "") { // no host passes another
 			break
 		}
-		if group, waves := s.wavesOf(row); len(rows) < n && taken[group] < waves.Size(cmp.Or(working[group], all[group])) && s.waitsFor(r, row) == "" {
+		if group, waves := s.wavesOf(row); len(rows) < n && taken[group] < waves.Size(cmp.Or(working[group], all[group])) && s.waitsFor(r, row) == "" && gates.take(row) {
 			rows = append(rows, row)
 			taken[group]++
 		}

@@ -254,7 +254,7 @@ func (c command) execute(s *session) (err error) {
 	if err == nil || errors.Is(err, errDifferences) {
 		s.noteUnusedFlags()
 	}
-	return s.printPlan(s.proposeHost(host, err))
+	return s.reportStored(s.printPlan(s.proposeHost(host, err)))
 }
 
 // call calls the route, and prints the response.

@@ -252,6 +252,8 @@ func siteLines(lines map[string]string, file string) {
 		"cluster.tokens.list": "cluster token list", "cluster.tokens.delete": "cluster token revoke x", "cluster.transfer": "cluster transfer-leadership x",
 		"cluster.time.reset": "cluster reset-time", "cluster.rotate": "cluster rotate-gossip-key", "cluster.leave": "cluster leave", "cluster.remove": "cluster remove x", "cluster.snapshot.save": "cluster snapshot save " + file + ".snap",
 		"cluster.loglevel.list": "cluster log-level", "cluster.loglevel.set": "cluster log-level debug", "cluster.debug.bundle": "cluster debug bundle " + file + ".tar.gz",
+		"requests.list": "rollout requests", "requests.show": "rollout requests x", "requests.approve": "rollout approve x", "requests.reject": "rollout reject x",
+		"requests.withdraw": "rollout withdraw x", "host.ssh.request": "host session request e/h",
 		"rollouts.list": "rollout list", "rollouts.show": "rollout show x", "rollouts.hosts.list": "rollout hosts x", "rollouts.pause": "rollout pause x",
 		"rollouts.output.show": "rollout output x", "rollouts.resume": "rollout resume x", "rollouts.cancel": "rollout cancel x", "rollouts.retry": "rollout retry x", "rollouts.revert": "rollout revert x",
 		"host.drift.adopt": "drift adopt e/h x --accept p", "host.drift.waive": "drift waive e/h x --for 1h --reason r",

@@ -17,6 +17,7 @@ const (
 	exitTasksFailed = 3  // a task failed during a wait
 	exitWaitOver    = 4  // timeout of a wait; the work continues
 	exitConflict    = 6  // the name is taken, the object is in use or in the wrong state
+	exitStored      = 7  // the write waits for approval or for its time, and has changed nothing yet
 	exitUsage       = 64 // invalid command line or file
 	exitUnreachable = 69 // no response, or the cluster has no leader
 	exitNotAllowed  = 77 // wrong credentials, or no right

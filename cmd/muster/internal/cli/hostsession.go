@@ -35,6 +35,8 @@ func hostSessionCommand() command {
 					defer op.Query.Del("order")
 					return newest(s, op)
 				}},
+			{use: "request HOST", short: "Ask for an hour of sessions on a host, where they need approval", route: "host.ssh.request", columns: columns("UNTIL", "until"),
+				long: "Ask for sessions on a host of an environment with --approval-above 0. The hour begins with the approval, and sessions end with it."},
 			{use: "play ID", short: "Play the recording of a session", route: "hostsessions.recording.show", raw: true, without: []string{"environment"}, send: play,
 				long: "Play the output of a session's terminal, with its commands, paths of SFTP and forwards in brackets. Pauses last at most 2\n" +
 					"seconds; into a pipe there are none. It needs the group admin at the host, and is audited.",

@@ -101,6 +101,9 @@ func writePlanHosts(b *strings.Builder, p *model.Plan) {
 	if p.Waves != (model.Waves{}) {
 		fmt.Fprintf(b, "waves: %s\n", oneLine(p.Waves.String())+map[bool]string{true: ", except in environments that have their own"}[p.ByEnvironment])
 	}
+	for _, why := range p.Gates {
+		fmt.Fprintf(b, "gate: %s\n", oneLine(why))
+	}
 	for _, h := range p.Hosts {
 		if len(h.Machine) > 0 {
 			fmt.Fprintf(b, "\n%s/%s: for its machine, before there is one\n", oneLine(h.Environment), oneLine(h.Host))

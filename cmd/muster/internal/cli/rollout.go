@@ -68,7 +68,7 @@ func rolloutCommand() command {
 			"hosts, and pause, resume and cancel the only one for which they are possible.",
 		example: "  muster host install shop -q 'env:Prod label.tier:web' --batch 10% --max-failures 2 --wait\n" +
 			"  muster setting set port 8443 -E Prod --canary web1 --batch 5\n  muster rollout show\n  muster rollout retry --wait",
-		sub: []command{
+		sub: append([]command{
 			{use: "list", short: "List the writes that changed hosts, the newest first", run: listRollouts, flags: rolloutFilterFlags,
 				example: "  muster rollout list --since yesterday --until today\n  muster rollout list --state open"},
 			{use: "show [ID]", short: "Show its progress, its errors, and what it waits for", run: showRollout, waits: waitsItself, waitHelp: "wait until it ends or stops"},
@@ -81,9 +81,13 @@ func rolloutCommand() command {
 			rolloutOutputCommand(), pause, retry, revert, cancel, typeCommand("orchestration"), typeCommand("pipeline"),
 			control("resume", "Continue a paused or stopped rollout", "After a stop, failures are counted from zero. If hosts would get something other than\n"+
 				"the plan of an action has shown, --dry-run shows the new plan, and --plan ID accepts it."),
-			{use: "default", short: "Show or set the waves of all writes that change several hosts", run: defaultWaves, flags: limitFlags,
-				example: "  muster rollout default --batch 10% --max-failures 2\n  muster rollout default --batch all      # no waves"},
-		}}
+			{use: "default", short: "Show or set the default waves, and the gates of an environment", run: defaultWaves,
+				long: "Without -E, show or set the waves of all writes that change several hosts. With -E, show or set those of an environment,\n" +
+					"and its gates, which hold for every write. Only administrators change gates, and weakening one needs approval.",
+				flags: func(f *pflag.FlagSet) { limitFlags(f); gateFlags(f); pathFlag(f, "env") },
+				example: "  muster rollout default --batch 10% --max-failures 2\n  muster rollout default --batch all      # no waves\n" +
+					"  muster rollout default -E Prod --approval-above 10 --max-hosts 25% --window 'sat 02:00-06:00 Europe/Brussels'"},
+		}, requestCommands()...)}
 }
 
 func rolloutFilterFlags(f *pflag.FlagSet) {
@@ -289,7 +293,23 @@ func listRolloutHosts(s *session) error {
 	return s.printList(items, cols)
 }
 
+// givenWaves returns the default waves in the flags.
+func (s *session) givenWaves() (model.Waves, error) {
+	switch batch := s.text("batch"); batch {
+	case "":
+		return model.Waves{}, usagef("how many hosts are in a wave? give --batch, too")
+	case model.BatchAll:
+		return model.Waves{}, nil
+	default:
+		failures, _ := s.cmd.Flags().GetInt("max-failures") // the flag is there
+		return model.Waves{Batch: batch, MaxFailures: failures}, nil
+	}
+}
+
 func defaultWaves(s *session) error {
+	if s.givesGates() || s.cmd.Flags().Changed("environment") {
+		return environmentDefaults(s)
+	}
 	op := client.Op{Name: "organizations.show"}
 	if err := s.fill(&op, nil); err != nil {
 		return err
@@ -297,12 +317,9 @@ func defaultWaves(s *session) error {
 	op.Query.Set("obfuscate", "true")
 	var org model.Organization
 	if len(s.waves()) > 0 {
-		waves := model.Waves{}
-		if batch := s.text("batch"); batch == "" {
-			return usagef("how many hosts are in a wave? give --batch, too")
-		} else if batch != model.BatchAll {
-			failures, _ := s.cmd.Flags().GetInt("max-failures") // the flag is there
-			waves = model.Waves{Batch: batch, MaxFailures: failures}
+		waves, err := s.givenWaves()
+		if err != nil {
+			return err
 		}
 		op.Name, op.Body = "organizations.update", map[string]any{"waves": waves}
 	}

@@ -105,6 +105,7 @@ func connectionFlags(f *pflag.FlagSet) {
 	f.String("appkey-file", "", "file with the token of an application key, used instead of the user ($MUSTER_APPKEY_FILE)")
 	f.Bool("dry-run", false, "only show what would be done: hosts, tasks, and differences in files")
 	f.String("plan", "", "do exactly what --dry-run has shown under this `ID`, or nothing")
+	passageFlags(f)
 	outputFlag(f)
 }
 

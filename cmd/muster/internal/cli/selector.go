@@ -129,6 +129,7 @@ func (s *session) selectedHosts(query string) (spec.HostList, error) {
 }
 
 func (s *session) noteWarnings(warnings []string) {
+	s.text("emergency") // each write with it has a warning, so it has had its effect
 	for _, warning := range warnings {
 		s.note("warning: %s", oneLine(warning))
 	}

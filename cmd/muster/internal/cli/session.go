@@ -139,13 +139,16 @@ func listens(root string) bool {
 
 // clientOf returns a client for the API at root, with the credentials in flags and variables, or else in the login.
 func (s *session) clientOf(root string) (*client.Client, error) {
-	cfg := client.Config{URL: root, User: s.value("user"), RetryFor: writeTimeout, DryRun: s.peek("dry-run") == "true", Waves: s.waves(), Warn: s.noteWarnings, HTTP: s.http}
+	query, err := s.writeParameters()
+	if err != nil {
+		return nil, err
+	}
+	cfg := client.Config{URL: root, User: s.value("user"), RetryFor: writeTimeout, DryRun: s.peek("dry-run") == "true", Waves: query, Warn: s.noteWarnings, HTTP: s.http}
 	cfg.Plan = s.peek("plan")
 	appkey, password := s.value("appkey-file"), ""
 	if cfg.User != "" { // with a login, only some commands need the password
 		password = s.value("password-file")
 	}
-	var err error
 	switch given := s.cmd.Flags().Changed; {
 	case appkey != "" && (given("user") || given("password-file")):
 		return nil, usagef("an application key is used instead of a user: leave out --user and --password-file, or --appkey-file and MUSTER_APPKEY_FILE")

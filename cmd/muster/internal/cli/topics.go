@@ -45,6 +45,7 @@ func helpTopics() []*cobra.Command {
    3   some hosts failed: tasks failed during the wait, or a part of a cluster is not healthy
    4   the wait took too long (--timeout); the work continues
    6   conflict: the name is taken, the object is in use or in the wrong state, or it changed meanwhile
+   7   stored: the write waits for approval or for its time, and has changed nothing yet
   64   usage: the command line or a file is invalid
   69   unreachable: no response, or the cluster has no leader
   77   not allowed: wrong credentials, or no right

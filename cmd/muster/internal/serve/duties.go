@@ -48,6 +48,9 @@ type duties struct {
 	metrics *metrics
 	fleet   fleet.Index // shared with the API
 
+	rest   *api.Server // set before serves is closed
+	serves chan struct{}
+
 	streams *stream.Switch // set before opened is closed
 
 	platformMemory *limits.Shares
@@ -58,7 +61,7 @@ type duties struct {
 }
 
 func newDuties(cfg config, log *slog.Logger, opened <-chan *cluster.Node) *duties {
-	return &duties{cfg: cfg, log: log, opened: opened, relay: newAgentRelay(), platformMemory: limits.NewShares(limits.Default().PlatformBytes)}
+	return &duties{cfg: cfg, log: log, opened: opened, serves: make(chan struct{}), relay: newAgentRelay(), platformMemory: limits.NewShares(limits.Default().PlatformBytes)}
 }
 
 // list returns the duties in the order in which they start.
@@ -77,6 +80,7 @@ func (d *duties) list() []cluster.NamedDuty {
 		{Name: "lists of hosts", Run: d.onNode(listHosts)},
 		{Name: "rollouts", Run: d.runRollouts},
 		{Name: "pipelines", Run: d.runPipelines},
+		{Name: "stored requests", Run: d.runStoredRequests},
 		{Name: "old rollouts", Run: d.repeat(rollout.DeleteOld, "deleted old rollouts")},
 		{Name: "waivers and questions", Run: func(ctx context.Context, lead *cluster.Lead) error { return drift.Run(ctx, lead) }},
 		{Name: "deletions", Run: d.onNode(deleteMarked)},

@@ -304,6 +304,8 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 	if err != nil {
 		return nil, errors.Join(err, c.shutdown(ctx))
 	}
+	duties.rest = rest
+	close(duties.serves)
 	iso := &bootISO{cfg: m.cfg, machines: machines}
 	m.handler.Store(new(installs.handler(iso.handler(withWeb(rest.Handler(), m.cfg.UIDir)))))
 	c.wg.Go(m.attachAdmin(run, n, policy))

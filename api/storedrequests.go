@@ -1,0 +1,353 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/muster-hq/muster/api/auth"
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/gate"
+	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/limits"
+)
+
+// storedRequestEndpoints check the rights at the place of each request, so the caller needs none at the organization.
+func storedRequestEndpoints() map[string]endpoint {
+	deciding := func(write writeFunc) endpoint {
+		return endpoint{need: auth.SeeName, secrets: noSecrets, overQuota: true, decides: true, write: write}
+	}
+	approve := deciding(approveRequest)
+	approve.prepare, approve.after = reviewToApprove, runApproved
+	return map[string]endpoint{
+		"requests.list":     reading(auth.SeeName, noSecrets, listRequests),
+		"requests.show":     {need: auth.SeeName, secrets: holdsSecrets, run: showRequest},
+		"requests.approve":  approve,
+		"requests.reject":   deciding(rejectRequest),
+		"requests.withdraw": deciding(withdrawRequest),
+		"host.ssh.request":  acting(auth.ReadSecret, noSecrets, requestSessions),
+	}
+}
+
+func (c *call) ownsRequest(r state.Reader, row *model.StoredRequestRow) bool {
+	return gate.Person(r, c.caller.jobActor()) == row.Person
+}
+
+// mayAtRequest reports whether the caller is allowed an action where a request was made, and in all environments whose gates hold it.
+func (at scope) mayAtRequest(row *model.StoredRequestRow, action auth.Action) bool {
+	return at.grants.role(row.EnvID, row.HostID).May(action) && (row.HostID != "" && len(row.Gated) == 1 && row.Gated[0] == row.EnvID || at.mayInAll(row.Gated, action))
+}
+
+// visibleRequest returns the request in the path. Error: NotFound, also if the caller may not see it.
+func (c *call) visibleRequest(r state.Reader, at scope) (*model.StoredRequestRow, error) {
+	row, ok := state.Get[model.StoredRequestRow](r, model.StoredRequestKey(at.org.ID, c.params["request"]))
+	if !ok || !c.ownsRequest(r, row) && !at.mayAtRequest(row, auth.Read) {
+		return nil, model.Errorf(model.NotFound, "there is no such request: use an id from muster rollout requests")
+	}
+	return row, nil
+}
+
+// describeRequest returns the document of a request with what the caller can do.
+func (c *call) describeRequest(r state.Reader, at scope, row *model.StoredRequestRow) model.StoredRequest {
+	shown := *row
+	shown.Gated = slices.DeleteFunc(slices.Clone(row.Gated), func(id string) bool { return !at.grants.role(id, "").May(auth.SeeName) })
+	doc := gate.Describe(r, &shown)
+	switch {
+	case !doc.State.Open():
+	case c.ownsRequest(r, row):
+		doc.Actions = []string{"withdraw"}
+	case !at.mayAtRequest(row, auth.Operate):
+	case gate.CheckApprover(r, row, c.caller.jobActor()) == nil:
+		doc.Actions = []string{"approve", "reject"}
+	default:
+		doc.Actions = []string{"reject"}
+	}
+	return doc
+}
+
+func listRequests(c *call, r state.Reader, at scope) (any, error) {
+	want := model.RequestState(c.query.Get("state"))
+	if states := spec.RequestStates(); want != "" && !slices.Contains(states, string(want)) {
+		return nil, model.Errorf(model.Invalid, "state is %.40q: give one of %s", want, strings.Join(states, ", "))
+	}
+	var docs []model.StoredRequest
+	for _, row := range gate.List(r, at.org.ID) {
+		now, _ := gate.StateOf(r, row)
+		if (want == "" || want == now || want == "open" && now.Open()) && (c.ownsRequest(r, row) || at.mayAtRequest(row, auth.Read)) {
+			docs = append(docs, c.describeRequest(r, at, row))
+		}
+	}
+	return unpagedList(docs), nil
+}
+
+func showRequest(c *call, view *state.View, at scope) (any, error) {
+	row, err := c.visibleRequest(view, at)
+	if err != nil {
+		return nil, err
+	}
+	doc := c.describeRequest(view, at, row)
+	if !doc.State.Open() {
+		return doc, nil
+	}
+	doc.Plan, doc.Command, err = c.review(view, row)
+	if code := model.CodeOf(err); code == model.Internal || code == model.Unavailable || code == model.Unknown {
+		return nil, err
+	}
+	if err != nil {
+		doc.PlanError, doc.Actions = shorten(err.Error()), slices.DeleteFunc(doc.Actions, func(verb string) bool { return verb == "approve" })
+	}
+	return doc, nil
+}
+
+// review does a dry run of a stored write with the caller's rights. It fails unless that is exactly what the request would do.
+func (c *call) review(view *state.View, row *model.StoredRequestRow) (plan *model.Plan, command *model.HostCommand, err error) {
+	c.endComputation()
+	err = c.srv.asCall(c.req.Context(), view, row, c.caller, func(sub *call) error {
+		sub.charged = c.charged
+		sub.query.Del(spec.ParamEmergency)
+		response, err := sub.dryRun()
+		if err != nil {
+			return err
+		}
+		if sub.gates.binding != row.Write.Binding {
+			return gate.ErrOutdated()
+		}
+		command = sub.gates.command
+		return json.Unmarshal(response.body, &plan)
+	})
+	if code := model.CodeOf(err); code == model.Forbidden || code == model.NotFound {
+		return nil, nil, model.Errorf(model.Forbidden, "only a person who could make this write may see its plan and approve it: %s", err)
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	plan.Gates = nil // they would be the caller's
+	return plan, command, nil
+}
+
+// reviewToApprove checks that the caller could make the write of a request.
+func reviewToApprove(c *call) error {
+	view, err := c.srv.cfg.Store.View(c.req.Context())
+	if err != nil {
+		return err
+	}
+	at, err := c.scope(view)
+	if err != nil {
+		return err
+	}
+	row, err := c.visibleRequest(view, at)
+	if err != nil {
+		return err
+	}
+	if err := gate.CheckApprover(view, row, c.caller.jobActor()); err != nil {
+		return err
+	}
+	plan, _, err := c.review(view, row)
+	if err == nil {
+		c.gates.planID = plan.ID
+	}
+	return err
+}
+
+func approveRequest(c *call, tx *state.Tx, at scope) (any, error) {
+	row, err := c.visibleRequest(tx, at)
+	if err != nil {
+		return nil, err
+	}
+	if !at.mayAtRequest(row, auth.Operate) {
+		return nil, model.Errorf(model.Forbidden, "your groups do not allow changes in all environments whose gates hold this request")
+	}
+	if row, err = gate.Approve(tx, row.Key(), c.caller.jobActor(), c.gates.planID); err != nil {
+		return nil, err
+	}
+	c.summary = "approved request " + row.ID + " of " + row.Actor.Name + ": " + row.Description
+	return c.describeRequest(tx, at, row), nil
+}
+
+// runApproved runs an approved request if it is due, and returns its document. The leader does the same, in case this node fails.
+func runApproved(c *call) (any, error) {
+	ctx := c.req.Context()
+	for tried := false; ; tried = true {
+		view, err := c.srv.cfg.Store.View(ctx)
+		if err != nil {
+			return nil, err
+		}
+		at, err := c.scope(view)
+		if err != nil {
+			return nil, err
+		}
+		row, err := c.visibleRequest(view, at)
+		if err != nil {
+			return nil, err
+		}
+		if tried || !gate.IsDue(view, row) {
+			c.setRolloutHeader(row.Rollout)
+			c.setStateHeaders(view.Epoch(), view.Index())
+			return c.describeRequest(view, at, row), nil
+		}
+		if err := c.srv.runStored(ctx, view, row); err != nil {
+			return nil, model.Errorf(model.Unknown, "the request is approved, but it is not known yet whether it has run: see muster rollout requests %s", row.ID)
+		}
+	}
+}
+
+func rejectRequest(c *call, tx *state.Tx, at scope) (any, error) {
+	row, err := c.visibleRequest(tx, at)
+	if err != nil {
+		return nil, err
+	}
+	if !at.mayAtRequest(row, auth.Operate) {
+		return nil, forbidden()
+	}
+	why := "by " + c.caller.name
+	if reason := c.query.Get("reason"); c.query.Has("reason") && !isOneLine(reason, maxEmergency) {
+		return nil, model.Errorf(model.Invalid, "reason: give one line of at most %d bytes", maxEmergency)
+	} else if reason != "" {
+		why += ": " + reason
+	}
+	return c.endRequest(tx, at, row, model.RequestRejected, "rejected "+why)
+}
+
+func withdrawRequest(c *call, tx *state.Tx, at scope) (any, error) {
+	row, err := c.visibleRequest(tx, at)
+	if err != nil {
+		return nil, err
+	}
+	if !c.ownsRequest(tx, row) {
+		return nil, model.Errorf(model.Forbidden, "this is the request of %s: you can only reject it", row.Actor.Name)
+	}
+	return c.endRequest(tx, at, row, model.RequestWithdrawn, "")
+}
+
+func (c *call) endRequest(tx *state.Tx, at scope, row *model.StoredRequestRow, result model.RequestState, why string) (any, error) {
+	row, err := gate.End(tx, row.Key(), result, why)
+	if err != nil {
+		return nil, err
+	}
+	c.summary = fmt.Sprintf("request %s of %s was %s: %s", row.ID, row.Actor.Name, cmp.Or(why, string(result)), row.Description)
+	return c.describeRequest(tx, at, row), nil
+}
+
+// asCall calls f with the call that a stored write would be if a caller sent it now.
+func (s *Server) asCall(ctx context.Context, view *state.View, row *model.StoredRequestRow, who caller, f func(*call) error) error {
+	c := &call{srv: s, caller: who, outcome: outcome{header: http.Header{}}, held: &held{}, gates: gating{stored: row}}
+	path := s.cfg.Root
+	for _, seg := range row.Write.Path {
+		path += "/" + url.PathEscape(seg)
+	}
+	conn := context.WithValue(ctx, callKey{}, c)
+	req, err := http.NewRequestWithContext(conn, row.Write.Method, path+"?"+row.Write.Query, unadmittedBody{})
+	if err != nil {
+		return fmt.Errorf("read stored request %s: %w", row.ID, err)
+	}
+	if row.Write.IfMatch != "" {
+		req.Header.Set("If-Match", row.Write.IfMatch)
+	}
+	c.request = request{req: req, id: row.ID, began: time.Now(), conn: conn, body: []byte{}}
+	c.setTimeout(s.cfg.Timeout)
+	defer c.end()
+	defer c.endTurns()
+	_, err = c.recovered(func() (reply, error) {
+		if err := c.find(); err != nil {
+			return reply{}, err
+		}
+		if row.Write.Plan != "" {
+			c.query.Set(spec.ParamPlan, row.Write.Plan)
+		}
+		if err := c.loadBody(view, row); err != nil {
+			return reply{}, err
+		}
+		return reply{}, f(c)
+	})
+	return err
+}
+
+// loadBody reads the body of a stored write, in the turns that its size needs.
+func (c *call) loadBody(view *state.View, row *model.StoredRequestRow) error {
+	if row.Write.Body == "" {
+		return nil
+	}
+	c.charged = row.OrgID
+	err := c.holdContent()
+	if c.charged = ""; err != nil {
+		return err
+	}
+	var ok bool
+	if c.body, ok = state.Content(view, row.OrgID, row.Write.Body); !ok {
+		return fmt.Errorf("the body of stored request %s is missing", row.ID)
+	}
+	return nil
+}
+
+// runStored makes the write of a request that is due, with the present rights of its actor. It records the result, and returns only errors of
+// the store. Any number of nodes may call it at once, since the transaction of the write also ends the request.
+func (s *Server) runStored(ctx context.Context, view *state.View, row *model.StoredRequestRow) error {
+	failed := error(model.Errorf(model.Forbidden, "%s no longer exists, or has expired", row.Actor.Name))
+	if who, ok := callerOfActor(view, row.Actor); ok {
+		failed = s.asCall(ctx, view, row, who, func(c *call) error { _, err := c.runWrite(view); return err })
+	}
+	if failed == nil || ctx.Err() != nil {
+		return ctx.Err()
+	}
+	if model.CodeOf(failed) == model.Internal {
+		s.cfg.Log.Error("a stored request failed", "id", row.ID, "error", failed)
+	}
+	return s.cfg.Store.Update(ctx, func(tx *state.Tx) error {
+		tx.SetActor("")
+		if held, ok := errors.AsType[*heldError](failed); ok {
+			return gate.Postpone(tx, row.Key(), held.verdict)
+		}
+		return gate.Fail(tx, row.Key(), failed)
+	})
+}
+
+// RunStoredRequests runs stored requests when they are due, and ends those that are too old, until ctx ends. It is a duty of the leader.
+func (s *Server) RunStoredRequests(ctx context.Context) {
+	slow := &limits.Background{}
+	defer slow.Wait()
+	for ctx.Err() == nil {
+		ws := state.NewWatchSet()
+		idle, err := s.stepStored(ctx, ws, slow)
+		if err != nil && ctx.Err() == nil {
+			s.cfg.Log.Warn("a stored request cannot run yet", "error", err)
+			ws, idle = state.NewWatchSet(), time.Second
+		}
+		wait, cancel := context.WithTimeout(ctx, idle)
+		_ = ws.Wait(wait) // the next step follows in any case
+		cancel()
+	}
+}
+
+// stepStored serves one request of each organization, and returns how long there is nothing to do unless something in ws changes.
+func (s *Server) stepStored(ctx context.Context, ws *state.WatchSet, slow *limits.Background) (idle time.Duration, err error) {
+	view, err := s.cfg.Store.View(ctx)
+	if err != nil {
+		return 0, err
+	}
+	rows, idle := gate.Pending(view.Watched(ws), time.Minute)
+	served := map[string]bool{}
+	for _, row := range rows {
+		if served[row.OrgID] {
+			continue
+		}
+		served[row.OrgID], idle = true, 0
+		failed := slow.Do(row.OrgID, func() error {
+			if gate.IsDue(view, row) {
+				return s.runStored(ctx, view, row)
+			}
+			return s.cfg.Store.Update(ctx, func(tx *state.Tx) error { tx.SetActor(""); return gate.Expire(tx, row.Key()) })
+		})
+		if !errors.Is(failed, limits.ErrPending) {
+			err = errors.Join(err, failed)
+		}
+	}
+	return idle, err
+}

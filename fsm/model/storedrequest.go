@@ -1,0 +1,107 @@
+package model
+
+import "time"
+
+// RequestLife is how long a stored request waits for approval.
+const RequestLife = 7 * 24 * time.Hour
+
+// RequestState is the state of a stored request.
+type RequestState string
+
+// The states of stored requests.
+const (
+	RequestWaiting   RequestState = "waiting"   // for approval
+	RequestScheduled RequestState = "scheduled" // it runs when its time has come
+	RequestDone      RequestState = "done"      // the write was made; its rollout has the result on the hosts
+	RequestFailed    RequestState = "failed"
+	RequestRejected  RequestState = "rejected"
+	RequestWithdrawn RequestState = "withdrawn"
+	RequestExpired   RequestState = "expired"
+)
+
+// Open reports whether the write may still be made.
+func (s RequestState) Open() bool { return s == RequestWaiting || s == RequestScheduled }
+
+// StoredWrite is a request to the API, kept so that it can run later.
+type StoredWrite struct {
+	Method  string   `json:"method"`
+	Path    []string `json:"path"` // decoded segments below the root
+	Query   string   `json:"query,omitempty"`
+	IfMatch string   `json:"ifMatch,omitempty"`
+	Body    string   `json:"body,omitempty"` // digest of a content
+	Plan    string   `json:"plan,omitempty"` // id; a scheduled job gets it with the approval
+	Binding string   `json:"binding"`        // digest of what the write does apart from its plan
+}
+
+// StoredRequestRow is a write that waits for approval or for its time.
+type StoredRequestRow struct {
+	ID          string       `json:"id"`
+	OrgID       string       `json:"orgId"`
+	Created     time.Time    `json:"created"`
+	Expires     time.Time    `json:"expires"`
+	Epoch       uint64       `json:"epoch"`
+	Actor       JobActor     `json:"actor"`
+	Person      string       `json:"person"` // id of the user, or of the one who created the key
+	Description string       `json:"description"`
+	Write       StoredWrite  `json:"write,omitzero"` // deleted when the request ends
+	State       RequestState `json:"state"`
+
+	EnvID   string   `json:"envId,omitempty"` // in the path
+	HostID  string   `json:"hostId,omitempty"`
+	Gated   []string `json:"gated,omitempty"` // ids of the environments whose gates apply
+	Hosts   int      `json:"hosts,omitempty"` // that it changes there
+	Reasons []string `json:"reasons,omitempty"`
+
+	At       time.Time `json:"at,omitzero"` // before which it does not run
+	Approver string    `json:"approver,omitempty"`
+	Ended    time.Time `json:"ended,omitzero"`
+	Error    string    `json:"error,omitempty"`
+	Rollout  string    `json:"rollout,omitempty"`
+}
+
+// Table names the table of stored requests.
+func (*StoredRequestRow) Table() string { return "storedrequest" }
+
+// Key returns StoredRequestKey.
+func (r *StoredRequestRow) Key() string { return StoredRequestKey(r.OrgID, r.ID) }
+
+// Ranges returns the requests of the organization, and the open ones.
+func (r *StoredRequestRow) Ranges() []string {
+	if r.State.Open() {
+		return []string{ObjectsOf(r.OrgID), OpenRequests}
+	}
+	return []string{ObjectsOf(r.OrgID)}
+}
+
+// Parent returns the organization.
+func (r *StoredRequestRow) Parent() (table, key string) { return "organization", r.OrgID }
+
+// StoredRequestKey returns the key of a request. It begins with the organization, so that no id leads to another one.
+func StoredRequestKey(orgID, id string) string { return orgID + "/" + id }
+
+// OpenRequests is the range of all stored requests that may still run.
+const OpenRequests = "open"
+
+// StoredRequest is the document of a write that waits for approval or for its time. Until it is done, the write has changed nothing.
+type StoredRequest struct {
+	ID           string       `json:"id"`
+	Description  string       `json:"description"`
+	Actor        string       `json:"actor"`
+	Created      string       `json:"created"`
+	Expires      string       `json:"expires"` // unless it has run by then
+	State        RequestState `json:"state"`
+	Reasons      []string     `json:"reasons"`            // why it was stored
+	Environments []string     `json:"environments"`       // whose gates apply
+	Hosts        int          `json:"hosts"`              // that it changes in them
+	At           string       `json:"at,omitempty"`       // before which it does not run
+	Approver     string       `json:"approver,omitempty"` // who approved it
+	Ended        string       `json:"ended,omitempty"`
+	Error        string       `json:"error,omitempty"`   // why it failed, or was rejected
+	Rollout      string       `json:"rollout,omitempty"` // id of the rollout that the write began
+	Actions      []string     `json:"actions"`           // what the reader can do now: approve, reject, withdraw
+
+	// Only when one open request is read.
+	Plan      *Plan        `json:"plan,omitempty"`      // what it would do
+	Command   *HostCommand `json:"command,omitempty"`   // that it would run
+	PlanError string       `json:"planError,omitempty"` // why there is no plan
+}

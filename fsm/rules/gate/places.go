@@ -1,0 +1,103 @@
+package gate
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// Places decides which hosts of an environment may begin a change now, by its windows and its cap.
+type Places struct {
+	r            state.Reader
+	orgID, envID string
+	gates        model.Gates
+	opens        time.Time
+	most         int
+	busy         map[string]bool // ids of the hosts in progress; nil until it is needed
+}
+
+// NewPlaces returns the places of an environment with the given gates.
+func NewPlaces(r state.Reader, orgID, envID string, gates model.Gates) *Places {
+	return &Places{r: r, orgID: orgID, envID: envID, gates: gates, opens: gates.Opens(r.Now())}
+}
+
+// TrackPlaces makes a transaction conflict with others that take a place in an environment with a cap.
+func TrackPlaces(tx *state.Tx, orgID, envID string, gates model.Gates) {
+	if gates.MaxHosts != "" {
+		state.Keys[model.MachineWork](tx, model.MachineWorkOf(orgID))
+		state.Keys[model.RolloutHostRow](tx, model.RunningIn(envID))
+	}
+}
+
+// closed returns why no window is open, or "".
+func (p *Places) closed() string {
+	switch {
+	case p.opens.IsZero():
+		return "the leader does not know the time zone of the windows"
+	case p.opens.After(p.r.Now()):
+		return "the next window opens at " + model.FormatTime(p.opens)
+	}
+	return ""
+}
+
+// Waits returns why a host may not begin now, or "". With anyTime, only the cap counts.
+func (p *Places) Waits(hostID string, anyTime bool) string {
+	if !p.gates.Paces() || !inService(p.r, hostID) {
+		return ""
+	}
+	if why := p.closed(); why != "" && !anyTime {
+		return why
+	}
+	if p.gates.MaxHosts == "" {
+		return ""
+	}
+	if p.busy == nil {
+		p.count()
+	}
+	if !p.busy[hostID] && len(p.busy) >= p.most {
+		return fmt.Sprintf("the limit of hosts in progress (%s) is reached", p.gates.MaxHosts)
+	}
+	return ""
+}
+
+// Take is like Waits, and counts a host that may begin as in progress.
+func (p *Places) Take(hostID string, anyTime bool) string {
+	why := p.Waits(hostID, anyTime)
+	if why == "" && p.busy != nil && inService(p.r, hostID) {
+		p.busy[hostID] = true
+	}
+	return why
+}
+
+// count finds the hosts in progress: those whose turn is running, and those on whose machine a driver works.
+func (p *Places) count() {
+	var ids []string
+	for _, row := range state.List[model.RolloutHostRow](p.r, model.RunningIn(p.envID)) {
+		ids = append(ids, row.HostID)
+	}
+	for _, w := range state.List[model.MachineWork](p.r, model.MachineWorkOf(p.orgID)) {
+		if h, ok := state.Get[model.HostRow](p.r, w.HostID); ok && h.EnvID() == p.envID && w.Blocks() {
+			ids = append(ids, h.ID)
+		}
+	}
+	p.busy = map[string]bool{}
+	for _, id := range ids {
+		if i, ok := state.Get[model.InstanceRow](p.r, id); !ok || !i.Provisioning {
+			p.busy[id] = true
+		}
+	}
+	p.most = model.Waves{Batch: p.gates.MaxHosts}.Size(len(state.Keys[model.HostRow](p.r, model.ObjectsOf(p.envID))))
+}
+
+// UntilWindow returns the time until the next window of an organization opens, or most if that is sooner.
+func UntilWindow(r state.Reader, orgID string, most time.Duration) time.Duration {
+	for _, g := range orchestrate.GatesOf(r, orgID) {
+		if left := g.Opens(r.Now()).Sub(r.Now()); left > 0 {
+			most = min(most, left)
+		}
+	}
+	return most
+}

@@ -1,0 +1,245 @@
+package gate
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// Limits of stored requests.
+const (
+	maxOpen         = 100 // of an organization
+	maxOpenOfPerson = 50  // so that one cannot shut the others out
+	maxEnded        = 200 // that are kept of an organization
+	maxText         = 500 // bytes of a description or an error
+	retryAfter      = 3 * time.Second
+	maxLate         = time.Hour // by which a request may miss the time that it asked for
+)
+
+// List returns the stored requests of an organization, the newest first.
+func List(r state.Reader, orgID string) []*model.StoredRequestRow {
+	rows := state.List[model.StoredRequestRow](r, model.ObjectsOf(orgID))
+	slices.SortFunc(rows, func(a, b *model.StoredRequestRow) int {
+		return cmp.Or(b.Created.Compare(a.Created), cmp.Compare(b.ID, a.ID))
+	})
+	return rows
+}
+
+// Store stores a request that a verdict holds, or that has a time. row has its organization, actor, description, write, place and time.
+// Error: Conflict (too many are open).
+func Store(tx *state.Tx, row model.StoredRequestRow, body []byte, v Verdict) (_ *model.StoredRequestRow, err error) {
+	row.ID, row.Created, row.Epoch, row.Person = strings.ToLower(model.NewID()[:12]), tx.Now(), tx.Epoch(), Person(tx, row.Actor)
+	row.Description, row.Expires = model.CutText(model.PlainText(row.Description), maxText), tx.Now().Add(model.RequestLife)
+	if !row.At.IsZero() {
+		row.Expires = row.At.Add(maxLate)
+	}
+	open, own, ended := 0, 0, 0
+	for _, other := range List(tx, row.OrgID) {
+		if !other.State.Open() {
+			if ended++; ended >= maxEnded {
+				state.Delete[model.StoredRequestRow](tx, other.Key())
+			}
+		} else if open++; other.Person == row.Person {
+			own++
+		}
+	}
+	if open >= maxOpen || own >= maxOpenOfPerson {
+		return nil, model.Errorf(model.Conflict, "nothing was done: %d requests are open, and %d of them are yours: see muster rollout requests, and withdraw some", open, own)
+	}
+	if len(body) > 0 {
+		if row.Write.Body, err = state.PutContent(tx, row.OrgID, body); err != nil {
+			return nil, err
+		}
+	}
+	return &row, hold(tx, &row, v)
+}
+
+// hold makes a request wait for what a verdict asks.
+func hold(tx *state.Tx, row *model.StoredRequestRow, v Verdict) error {
+	row.State, row.Gated, row.Hosts, row.Reasons = model.RequestScheduled, v.Gated, v.Hosts, v.Reasons
+	if v.NotBefore.After(row.At) && !row.At.After(tx.Now()) { // at a later time the gates are asked again
+		row.At = v.NotBefore
+	}
+	if !v.Approval {
+		return state.Put(tx, row)
+	}
+	row.State = model.RequestWaiting
+	return cmp.Or(state.Put(tx, row), report(tx, row.OrgID, "request "+row.ID, fmt.Sprintf("request %s of %s in %s waits for approval: muster rollout requests %[1]s",
+		row.ID, row.Actor.Name, strings.Join(environmentNames(tx, row.Gated), ", "))))
+}
+
+// StateOf returns the state of a request with the reason for its end, also before the leader has stored that it is too old.
+func StateOf(r state.Reader, row *model.StoredRequestRow) (model.RequestState, string) {
+	switch {
+	case !row.State.Open():
+	case row.Epoch < r.Epoch():
+		return model.RequestFailed, "the cluster was restored, and the request may have run or been rejected after the snapshot: check that, and send it again"
+	case !r.Now().Before(row.Expires) && row.State == model.RequestWaiting:
+		return model.RequestExpired, "nobody has approved it in time"
+	case !r.Now().Before(row.Expires):
+		return model.RequestExpired, "it could not run in time"
+	}
+	return row.State, row.Error
+}
+
+// IsDue reports whether a request is to run now.
+func IsDue(r state.Reader, row *model.StoredRequestRow) bool {
+	now, _ := StateOf(r, row)
+	return now == model.RequestScheduled && !row.At.After(r.Now()) && lookup.OrganizationThere(r, row.OrgID) && !lookup.Suspended(r, row.OrgID)
+}
+
+// Pending returns the open requests that are due or too old, the oldest first, and the time until there are more, up to most.
+func Pending(r state.Reader, most time.Duration) (rows []*model.StoredRequestRow, idle time.Duration) {
+	for _, row := range state.List[model.StoredRequestRow](r, model.OpenRequests) {
+		if now, _ := StateOf(r, row); !now.Open() || IsDue(r, row) {
+			rows = append(rows, row)
+		} else if most = min(most, row.Expires.Sub(r.Now())); row.At.After(r.Now()) {
+			most = min(most, row.At.Sub(r.Now()))
+		}
+	}
+	slices.SortFunc(rows, func(a, b *model.StoredRequestRow) int {
+		return cmp.Or(a.At.Compare(b.At), a.Created.Compare(b.Created))
+	})
+	return rows, most
+}
+
+// editOpen returns a copy of a request that may still run. Error: Conflict.
+func editOpen(tx *state.Tx, key string) (*model.StoredRequestRow, error) {
+	row, ok := state.Edit[model.StoredRequestRow](tx, key)
+	if !ok {
+		return nil, model.Errorf(model.Conflict, "the request was deleted")
+	}
+	if now, _ := StateOf(tx, row); !now.Open() {
+		return nil, model.Errorf(model.Conflict, "request %s has ended: its state is %s", row.ID, now)
+	}
+	return row, nil
+}
+
+// CheckApprover returns why an actor cannot approve a request, apart from rights. Errors: Forbidden, Conflict.
+func CheckApprover(r state.Reader, row *model.StoredRequestRow, actor model.JobActor) error {
+	switch now, _ := StateOf(r, row); {
+	case actor.UserID == "":
+		return model.Errorf(model.Forbidden, "an application key cannot approve: log in as a person")
+	case actor.UserID == row.Person:
+		return model.Errorf(model.Forbidden, "you cannot approve your own request, nor that of a key that you created: ask another person")
+	case now != model.RequestWaiting:
+		return model.Errorf(model.Conflict, "request %s does not wait for approval: its state is %s", row.ID, now)
+	}
+	return nil
+}
+
+// Approve lets a request run, with the plan that the approver has the rights for. Errors: those of CheckApprover.
+func Approve(tx *state.Tx, key string, actor model.JobActor, planID string) (*model.StoredRequestRow, error) {
+	row, err := editOpen(tx, key)
+	if err == nil {
+		err = CheckApprover(tx, row, actor)
+	}
+	if err != nil {
+		return nil, err
+	}
+	row.State, row.Approver, row.Write.Plan = model.RequestScheduled, actor.Name, cmp.Or(row.Write.Plan, planID)
+	return row, state.Put(tx, row)
+}
+
+// End ends an open request without running it. Error: Conflict.
+func End(tx *state.Tx, key string, result model.RequestState, why string) (*model.StoredRequestRow, error) {
+	row, err := editOpen(tx, key)
+	if err != nil {
+		return nil, err
+	}
+	return row, end(tx, row, result, why)
+}
+
+// Expire stores the end of a request that is too old.
+func Expire(tx *state.Tx, key string) error {
+	row, ok := state.Edit[model.StoredRequestRow](tx, key)
+	if !ok || !row.State.Open() {
+		return nil
+	}
+	if now, why := StateOf(tx, row); !now.Open() {
+		return end(tx, row, now, why)
+	}
+	return nil
+}
+
+// end deletes the write of a request, which may hold secrets.
+func end(tx *state.Tx, row *model.StoredRequestRow, result model.RequestState, why string) error {
+	row.State, row.Ended, row.Error, row.Write = result, tx.Now(), model.CutText(model.PlainText(why), maxText), model.StoredWrite{}
+	if err := state.Put(tx, row); err != nil || result == model.RequestDone || result == model.RequestWithdrawn {
+		return err
+	}
+	return report(tx, row.OrgID, "request "+row.ID, fmt.Sprintf("request %s of %s was not run (%s): muster rollout requests %[1]s", row.ID, row.Actor.Name, result))
+}
+
+// editDue returns a copy of a request that is due, or false.
+func editDue(tx *state.Tx, key string) (*model.StoredRequestRow, bool) {
+	row, ok := state.Edit[model.StoredRequestRow](tx, key)
+	return row, ok && IsDue(tx, row)
+}
+
+// Finish ends a request in the transaction of its write, so that it runs once. Errors: Unavailable (it is not due),
+// Conflict (the write does something else now).
+func Finish(tx *state.Tx, key, rolloutID string) error {
+	row, due := editDue(tx, key)
+	if !due {
+		return model.Errorf(model.Unavailable, "the request is not due")
+	}
+	if Person(tx, row.Actor) != row.Person {
+		return model.Errorf(model.Conflict, "its key has got a new secret from another person")
+	}
+	binding, err := Binding(tx)
+	if err != nil {
+		return err
+	}
+	if binding != row.Write.Binding {
+		return ErrOutdated()
+	}
+	row.Rollout = rolloutID
+	return end(tx, row, model.RequestDone, "")
+}
+
+// ErrOutdated returns the Conflict for a request whose write would do something else than when it was stored.
+func ErrOutdated() error {
+	return model.Errorf(model.Conflict, "the write would now do something else than when it was requested: send it again")
+}
+
+// Postpone makes a request that is due wait for what a verdict asks.
+func Postpone(tx *state.Tx, key string, v Verdict) error {
+	if row, due := editDue(tx, key); due {
+		return hold(tx, row, v)
+	}
+	return nil
+}
+
+// Fail records why a request that is due could not run. After an error that may pass, it is tried again.
+func Fail(tx *state.Tx, key string, cause error) error {
+	row, due := editDue(tx, key)
+	if !due {
+		return nil
+	}
+	switch model.CodeOf(cause) {
+	case model.Unavailable, model.Unknown:
+		row.At = tx.Now().Add(retryAfter)
+		return state.Put(tx, row)
+	case model.Internal:
+		return end(tx, row, model.RequestFailed, "the server could not do it; its log says why")
+	}
+	return end(tx, row, model.RequestFailed, cause.Error())
+}
+
+// Describe returns the document of a request, without its actions.
+func Describe(r state.Reader, row *model.StoredRequestRow) model.StoredRequest {
+	doc := model.StoredRequest{
+		ID: row.ID, Description: row.Description, Actor: row.Actor.Name, Created: model.FormatTime(row.Created), Expires: model.FormatTime(row.Expires),
+		Reasons: append([]string{}, row.Reasons...), Environments: environmentNames(r, row.Gated), Hosts: row.Hosts, At: model.FormatTime(row.At),
+		Approver: row.Approver, Ended: model.FormatTime(row.Ended), Rollout: row.Rollout, Actions: []string{},
+	}
+	doc.State, doc.Error = StateOf(r, row)
+	return doc
+}

@@ -1,0 +1,85 @@
+package orchestrate
+
+import (
+	"slices"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/plan"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// GatesOf returns the gates of an organization's environments that have some, by id.
+func GatesOf(r state.Reader, orgID string) map[string]model.Gates {
+	all := map[string]model.Gates{}
+	for _, e := range state.List[model.EnvironmentRow](r, model.GatedIn(orgID)) {
+		all[e.ID] = e.Gates
+	}
+	return all
+}
+
+// mergeGates returns the gates of a patch, which replace all earlier ones, or else old. Error: Invalid.
+func mergeGates(old model.Gates, patch []byte) (model.Gates, error) {
+	if !model.Sends(patch, "gates") {
+		return old, nil
+	}
+	doc, err := model.Decode[struct {
+		Gates model.Gates `json:"gates"`
+	}](patch)
+	if err != nil {
+		return old, err
+	}
+	return doc.Gates, doc.Gates.Validate()
+}
+
+// ConcernedHosts returns the ids of the hosts in some environments whose description the deferred plans of a transaction change. Its reads
+// are untracked.
+func ConcernedHosts(tx *state.Tx, plans []*model.DeferredPlan, envs map[string]model.Gates) (ids []string, err error) {
+	r := tx.Untracked()
+	for _, p := range plans {
+		scope, err := plan.DeferredScope(tx.Before(), r, p)
+		if err != nil {
+			return nil, err
+		}
+		var hosts []string
+		for _, c := range scope.Contexts() {
+			hosts = append(hosts, c.HostID)
+		}
+		if p.Kind == model.DeferredRole {
+			outdated, _ := outdatedHosts(r, p) // a conflict becomes the problem of its host
+			hosts = append(hosts, outdated...)
+		}
+		for _, id := range union(hosts) {
+			if h, ok := state.Get[model.HostRow](r, id); ok && !envs[h.EnvID()].IsZero() && scope.Concerns(id, true) {
+				ids = append(ids, id)
+			}
+		}
+	}
+	return ids, nil
+}
+
+// MarkPaced notes in a new rollout whether a window or a cap may hold one of its hosts back. Call it before SetWaves.
+func MarkPaced(tx *state.Tx, ro *model.RolloutRow, hostIDs []string, plans []*model.DeferredPlan) error {
+	envs := map[string]model.Gates{}
+	for id, g := range GatesOf(tx, ro.OrgID) {
+		if g.MaxHosts != "" || g.Paces() && !ro.Clearance.AnyTime {
+			envs[id] = g
+		}
+	}
+	if len(envs) == 0 {
+		return nil
+	}
+	later, err := ConcernedHosts(tx, plans, envs)
+	r := tx.Untracked()
+	ro.Paced = len(later) > 0 || slices.ContainsFunc(hostIDs, func(id string) bool {
+		h, ok := state.Get[model.HostRow](r, id)
+		return ok && envs[h.EnvID()].Paces()
+	})
+	return err
+}
+
+func hostsOf(changes []*model.Change) (ids []string) {
+	for _, c := range changes {
+		ids = append(ids, c.HostID)
+	}
+	return ids
+}

@@ -1,0 +1,125 @@
+package rollout
+
+import (
+	"slices"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/gate"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// pacer applies the windows and caps of environments to the hosts of one rollout.
+type pacer struct {
+	r      state.Reader
+	ro     *model.RolloutRow
+	gates  map[string]model.Gates // empty if none applies
+	places map[string]*gate.Places
+	urgent []string // keys of the rollouts of emergencies
+}
+
+func newPacer(r state.Reader, ro *model.RolloutRow) pacer {
+	p := pacer{r: r, ro: ro, places: map[string]*gate.Places{}}
+	if ro.Clearance.Emergency || actionOf(ro).harmless {
+		return p
+	}
+	if p.gates = orchestrate.GatesOf(r, ro.OrgID); len(p.gates) == 0 || actionOf(ro).executes() {
+		return p
+	}
+	for _, other := range state.List[model.RolloutRow](r, model.ActiveRolloutsOf(ro.OrgID)) {
+		if other.Clearance.Emergency && other.Halt == "" && !actionOf(other).executes() {
+			p.urgent = append(p.urgent, other.Key())
+		}
+	}
+	return p
+}
+
+// pacerIn returns the pacer for the turns that a transaction begins. It conflicts with others that take or free a place.
+func pacerIn(tx *state.Tx, ro *model.RolloutRow) pacer {
+	type key struct{ rollout string }
+	return state.Cached(tx, key{ro.Key()}, func() pacer {
+		for envID, g := range orchestrate.GatesOf(tx, ro.OrgID) {
+			gate.TrackPlaces(tx, ro.OrgID, envID, g)
+		}
+		return newPacer(tx.Untracked(), ro)
+	})
+}
+
+// placesOf returns the places that a host needs one of, or nil. A host that an emergency waits for needs none for the changes before it.
+func (p pacer) placesOf(row *model.RolloutHostRow) *gate.Places {
+	if len(p.gates) == 0 {
+		return nil
+	}
+	h, ok := state.Get[model.HostRow](p.r, row.HostID)
+	if !ok || !p.gates[h.EnvID()].Paces() || slices.ContainsFunc(p.urgent, func(key string) bool { return waitsBehind(p.r, key, row) }) {
+		return nil
+	}
+	if p.places[h.EnvID()] == nil {
+		p.places[h.EnvID()] = gate.NewPlaces(p.r, h.OrgID, h.EnvID(), p.gates[h.EnvID()])
+	}
+	return p.places[h.EnvID()]
+}
+
+// waitsBehind reports whether the rollout with a key still has to change a host, and cannot before the changes of row.
+func waitsBehind(r state.Reader, key string, row *model.RolloutHostRow) bool {
+	later, ok := state.Get[model.RolloutHostRow](r, model.RolloutHostKey(key, row.HostID))
+	return ok && later.State.Open() && len(row.Changes) > 0 && (len(later.Changes) == 0 || row.Changes[0] < later.Changes[0])
+}
+
+// waits returns why a gate holds a host back, or "".
+func (p pacer) waits(row *model.RolloutHostRow) string {
+	if places := p.placesOf(row); places != nil {
+		return places.Waits(row.HostID, p.ro.Clearance.AnyTime)
+	}
+	return ""
+}
+
+// take reports whether a host may begin, and then counts it as in progress.
+func (p pacer) take(row *model.RolloutHostRow) bool {
+	places := p.placesOf(row)
+	return places == nil || places.Take(row.HostID, p.ro.Clearance.AnyTime) == ""
+}
+
+// admitted returns those of some hosts that the gates let begin together.
+func (s status) admitted(r state.Reader, rows []*model.RolloutHostRow) []*model.RolloutHostRow {
+	p := newPacer(r, s.RolloutRow)
+	return slices.DeleteFunc(slices.Clone(rows), func(row *model.RolloutHostRow) bool { return !p.take(row) })
+}
+
+// editsDescription reports whether the action of a rollout can change other hosts through links, or take a host out of its gates.
+func editsDescription(ro *model.RolloutRow) bool {
+	return actionOf(ro).reversible || ro.Action.Action == actionRevert || ro.Action.Action == "delete"
+}
+
+// prepareGates shows the gates what a new rollout of an action will do. It carries an edit out on its first hosts; carryOutGated covers the others.
+func (w World) prepareGates(tx *state.Tx, ro *model.RolloutRow, ids []string) error {
+	if actionOf(ro).harmless {
+		gate.Exempt(tx, ro)
+		return nil
+	}
+	if err := orchestrate.MarkPaced(tx, ro, ids, nil); err != nil || !editsDescription(ro) || len(orchestrate.GatesOf(tx, ro.OrgID)) == 0 {
+		return err
+	}
+	trial, tried := state.DryRun(tx.Before(), tx.Actor()), *ro
+	for _, id := range ids[:min(len(ids), maxTried)] {
+		_, _ = w.carryOut(trial, &tried, id) // a host that fails is not changed
+	}
+	return gate.Include(tx, trial, ro.OrgID)
+}
+
+// carryOutGated is carryOut for the turn of a host. It fails if the turn needs an approval that the request did not.
+func (w World) carryOutGated(tx *state.Tx, ro *model.RolloutRow, hostID string) (undo *model.HostAction, err error) {
+	if !editsDescription(ro) || len(orchestrate.GatesOf(tx, ro.OrgID)) == 0 {
+		return w.carryOut(tx, ro, hostID)
+	}
+	err = tx.Atomic(func() (err error) {
+		if undo, err = w.carryOut(tx, ro, hostID); err != nil {
+			return err
+		}
+		return gate.CheckTurn(tx, ro)
+	})
+	if err != nil {
+		return nil, err
+	}
+	return undo, nil
+}
