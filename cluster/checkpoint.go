@@ -32,7 +32,7 @@ func (n *Node) SaveCheckpoint(ctx context.Context, dir string) (state.SnapshotIn
 // OpenSnapshotDir returns the state in a directory as SaveSnapshot would write it. The directory is a checkpoint or one
 // of raft's snapshots; for any other the error wraps fs.ErrNotExist. Damage is an error of Read.
 func OpenSnapshotDir(dir string) (io.ReadCloser, error) {
-	if state.IsCheckpoint(dir) {
+	if _, ok := state.CheckpointBytes(dir); ok {
 		return pipe(func(w io.Writer) error { return state.WriteCheckpoint(w, disk.Pebble{}, dir) }), nil
 	}
 	stream, checkpoint := storage.StateOf(dir)
@@ -101,8 +101,6 @@ const catchUpTime = 10 * time.Second
 // checkpoint is read twice, which takes no space. If it is damaged, the node stops.
 func (n *Node) streamCheckpoint(dir string) (io.ReadCloser, int64, error) {
 	write := func(w io.Writer) error {
-		n.transfers.running.Add(1)
-		defer time.AfterFunc(catchUpTime, func() { n.transfers.running.Add(-1) })
 		err := state.WriteCheckpoint(checkedStream{check: n.stopped, w: w}, disk.Pebble{}, dir)
 		if errors.Is(err, state.ErrDecode) {
 			n.stateDamaged(fmt.Errorf("%s: %w", dir, err))
@@ -110,16 +108,31 @@ func (n *Node) streamCheckpoint(dir string) (io.ReadCloser, int64, error) {
 		return err
 	}
 	t := &n.transfers
+	t.running.Add(1)
+	ended := func() { time.AfterFunc(catchUpTime, func() { t.running.Add(-1) }) }
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.dir != dir {
 		var size byteCounter
 		if err := write(&size); err != nil {
+			ended()
 			return nil, 0, err
 		}
 		t.dir, t.size = dir, int64(size)
 	}
-	return pipe(write), t.size, nil
+	return transfer{pipe(write), ended}, t.size, nil
+}
+
+// transfer is the stream of a checkpoint. It is closed when the follower has loaded it.
+type transfer struct {
+	io.ReadCloser
+	ended func()
+}
+
+// Close ends the transfer.
+func (t transfer) Close() error {
+	defer t.ended()
+	return t.ReadCloser.Close()
 }
 
 // stopped returns an error once the node stops.

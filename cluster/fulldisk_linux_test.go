@@ -15,6 +15,7 @@ import (
 
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/cluster/clustertest"
+	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/poll"
 )
 
@@ -162,5 +163,36 @@ func testFullDiskDuringElection(t *testing.T, store string) {
 	c.Kill(1)
 	if err := c.Node(0).Update(t.Context(), increment("y")); err != nil {
 		t.Errorf("the others: %v", err)
+	}
+}
+
+// The log has allocated its file, so writes go on while rows and snapshots no longer fit.
+func TestFullDiskDuringFlushAndSnapshot(t *testing.T) {
+	t.Parallel()
+	disk := smallDisk(t)
+	c := clustertest.New(t, 1, onDisk(), clustertest.WithConfig(func(_ int, cfg *cluster.Config) {
+		cfg.DataDir, cfg.Timing.SegmentBytes = filepath.Join(disk, "data"), 1<<20
+	}))
+	n := c.Node(0)
+	putRows(t, n, 1)
+	must(t, n.Snapshot())
+	ballast := fill(t, disk)
+	acked := 0
+	for ; n.Update(t.Context(), put(fmt.Sprint(acked, strings.Repeat("-", 1<<10)), acked)) == nil; acked++ {
+		if acked == 3 {
+			_ = n.Snapshot() // fails, unless a compaction has just freed space
+		}
+	}
+	if err := n.Err(); !errors.Is(err, state.ErrStorage) || !strings.Contains(err.Error(), "make room") || strings.Contains(err.Error(), "damaged") {
+		t.Errorf("the node ended with: %v", err)
+	}
+	c.Kill(0)
+	must(t, os.Remove(ballast))
+	c.Restart(0)
+	must(t, readRows(t, c.Node(0), 1))
+	for i := range acked {
+		if got := count(c.Node(0).Local(), fmt.Sprint(i, strings.Repeat("-", 1<<10))); got != i {
+			t.Fatalf("write %d reads %d once there is room again", i, got)
+		}
 	}
 }

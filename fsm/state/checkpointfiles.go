@@ -10,10 +10,14 @@ import (
 	"path/filepath"
 )
 
-// IsCheckpoint reports whether Checkpoint.Save has created a directory. It verifies nothing.
-func IsCheckpoint(dir string) bool {
-	_, err := os.Stat(filepath.Join(dir, memoryFile))
-	return err == nil
+// CheckpointBytes returns the size of what a checkpoint does not share with its store. It returns false for a directory that
+// is no checkpoint, and verifies nothing.
+func CheckpointBytes(dir string) (int64, bool) {
+	info, err := os.Stat(filepath.Join(dir, memoryFile))
+	if err != nil {
+		return 0, false
+	}
+	return info.Size(), true
 }
 
 // checkpointFile describes a file of the database in a checkpoint. The engine cannot be relied on to notice all damage:

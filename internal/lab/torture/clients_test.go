@@ -80,6 +80,7 @@ type clients struct {
 	l           *lab
 	org         string
 	api         *client.Client // authenticates with an application key
+	fileAPI     *client.Client // likewise, for the organization of the files
 	begin       time.Time
 	largeValues atomic.Bool // createSetting writes large values
 	manyFiles   atomic.Bool // uploadFile fills the write buffer and the log quickly
@@ -94,17 +95,22 @@ type clients struct {
 	probes       []time.Duration   // when successful writes of probe started, relative to begin
 }
 
-// newClients creates the organization and its application key.
+// newClients creates the organizations and their application keys.
 func newClients(l *lab, org string) *clients {
 	c := &clients{l: l, org: org, begin: time.Now(), acknowledged: map[string]string{}}
+	c.api, c.fileAPI = l.newOrganization(org), l.newOrganization(c.fileOrg())
+	return c
+}
+
+// newOrganization creates an organization, and returns a client with an application key of it.
+func (l *lab) newOrganization(org string) *client.Client {
 	admin := l.client(l.frontAddr)
 	l.retryCall(admin, client.Op{Name: "organizations.create", Body: map[string]string{"name": org}}, nil)
 	l.retryCall(admin, client.Op{Name: "environments.create", Params: map[string]string{"org": org}, Body: map[string]string{"name": "e"}}, nil)
 	var key struct{ Token string }
 	op := client.Op{Name: "applicationkeys.create", Params: map[string]string{"org": org}, Body: map[string]any{"name": "torture", "method": "TOKEN", "group": "admin"}}
 	l.retryCall(admin, op, &key)
-	c.api = l.clientOf(client.Config{URL: "http://" + l.frontAddr + "/api", AppKey: key.Token, HTTP: l.http})
-	return c
+	return l.clientOf(client.Config{URL: "http://" + l.frontAddr + "/api", AppKey: key.Token, HTTP: l.http})
 }
 
 func (c *clients) now() int64 { return time.Since(c.begin).Nanoseconds() }

@@ -4,6 +4,7 @@ package torture
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -24,18 +25,32 @@ import (
 // recentFiles is how many files are read after each fault. All are read at the end of a round.
 const recentFiles = 30
 
-// fileContent returns 48 KiB of text that no other file has, and that compresses little.
-func fileContent(number int64) []byte {
+// fileSize is the size of the files that are checked.
+const fileSize = 48 << 10
+
+// fileContent returns text that no other file has, and that compresses little.
+func fileContent(number int64, size int) []byte {
 	const letters = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789"
-	r, text := rand.New(rand.NewPCG(uint64(number), 0)), make([]byte, 48<<10)
+	r, text := rand.New(rand.NewPCG(uint64(number), 0)), make([]byte, size)
 	for i := range text {
 		text[i] = letters[r.IntN(len(letters))]
 	}
 	return text
 }
 
-// uploadFile creates an application with a file, whose content the nodes keep on disk. It mostly does nothing, unless
-// manyFiles is set.
+// fileOrg returns the organization of the files. In that of the settings, each new application would conflict with their writes.
+func (c *clients) fileOrg() string { return c.org + "-files" }
+
+// upload creates an application with a file, whose content the nodes keep on disk.
+func (c *clients) upload(ctx context.Context, number int64, size int) error {
+	app := model.Application{Name: fmt.Sprint("a", number), Files: []model.File{{Name: "f", Path: "/f"}}}
+	if _, err := c.fileAPI.CreateApplication(ctx, c.fileOrg(), app); err != nil {
+		return err
+	}
+	return c.fileAPI.UploadApplicationFile(ctx, c.fileOrg(), app.Name, "f", fileContent(number, size))
+}
+
+// uploadFile uploads a file and records that. It mostly does nothing, unless manyFiles is set.
 func (c *clients) uploadFile(r *rand.Rand) {
 	if !c.manyFiles.Load() && r.IntN(16) > 0 {
 		return
@@ -43,11 +58,7 @@ func (c *clients) uploadFile(r *rand.Rand) {
 	ctx, cancel := context.WithTimeout(c.l.t.Context(), opLimit)
 	defer cancel()
 	n := c.values.Add(1)
-	app := model.Application{Name: fmt.Sprint("a", n), Files: []model.File{{Name: "f", Path: "/f"}}}
-	_, err := c.api.CreateApplication(ctx, c.org, app)
-	if err == nil {
-		err = c.api.UploadApplicationFile(ctx, c.org, app.Name, "f", fileContent(n))
-	}
+	err := c.upload(ctx, n, fileSize)
 	if model.CodeOf(err) == model.Invalid {
 		c.l.t.Errorf("uploading a file: %v", err)
 	}
@@ -68,10 +79,10 @@ func (c *clients) checkFiles(last int) {
 		for _, n := range files {
 			var got []byte
 			c.l.waitFor("a file on "+node.Name, func(ctx context.Context) (_ bool, err error) {
-				got, err = at.DownloadApplicationFile(ctx, c.org, fmt.Sprint("a", n), "f")
+				got, err = at.DownloadApplicationFile(ctx, c.fileOrg(), fmt.Sprint("a", n), "f")
 				return err == nil || model.CodeOf(err) == model.NotFound, err
 			})
-			if !bytes.Equal(got, fileContent(n)) {
+			if !bytes.Equal(got, fileContent(n, fileSize)) {
 				c.l.t.Errorf("the file of a%d was acknowledged, but is %.20q on %s", n, got, node.Name)
 			}
 		}
@@ -113,48 +124,55 @@ func (l *lab) killWhen(c *clients, pattern string) (end func() int) {
 	return l.kill(x)
 }
 
-// snapshotIndex returns the index of the leader's newest snapshot.
-func (l *lab) snapshotIndex(ctx context.Context) (uint64, error) {
+// leaderStatus returns what the leader reports about itself.
+func (l *lab) leaderStatus(ctx context.Context) (spec.ClusterMember, error) {
 	st, err := l.site.Status(ctx)
 	for _, m := range st.Members {
 		if m.Name == st.Leader {
-			return m.SnapshotIndex, err
+			return m, err
 		}
 	}
-	return 0, errors.Join(err, errors.New("no leader"))
+	return spec.ClusterMember{}, errors.Join(err, errors.New("no leader"))
 }
 
-// killDuringTransfer lets a follower fall behind the log, and kills it or the leader while it has a snapshot that is
-// not yet replaced by a checkpoint.
-func (l *lab) killDuringTransfer(c *clients, sender bool) (end func() int) {
+// outrun writes until the log no longer has the entries of this moment. It must fill a file of the log, since deleted
+// entries can be read from the last one, and then write more than the entries that stay after a snapshot.
+func (l *lab) outrun(c *clients) {
+	for range 24 {
+		l.waitFor("the upload of a large file", func(ctx context.Context) (bool, error) {
+			err := c.upload(ctx, c.values.Add(1), 1<<20)
+			return err == nil, err
+		})
+	}
 	c.manyFiles.Store(true)
 	defer c.manyFiles.Store(false)
-	for snapshots := 2; snapshots < 10; snapshots++ {
-		x, a, _ := l.leader()
-		start := l.kill(a)
-		seen := map[uint64]bool{}
-		for len(seen) <= snapshots {
-			l.waitFor("another snapshot of the leader", func(ctx context.Context) (bool, error) {
-				index, err := l.snapshotIndex(ctx)
-				isNew := err == nil && !seen[index]
-				if isNew {
-					seen[index] = true
-				}
-				return isNew, err
-			})
-		}
-		start()
-		if !l.pauseWhen(a, "raft/snapshots/*/state.bin", 10*time.Second) {
-			continue // the log still had its entries
-		}
-		if !sender {
-			return l.kill(a)
-		}
-		defer func() { l.must(l.node(a).Resume()) }()
-		return l.kill(x)
+	from := uint64(0)
+	l.waitFor("a later snapshot of the leader", func(ctx context.Context) (bool, error) {
+		m, err := l.leaderStatus(ctx)
+		from = cmp.Or(from, m.Applied)
+		return m.SnapshotIndex > from+300, err
+	})
+}
+
+// killDuringTransfer lets a follower fall behind the log, and kills it or the leader while it receives or loads a snapshot.
+func (l *lab) killDuringTransfer(c *clients, sender bool) (end func() int) {
+	_, a, _ := l.leader()
+	start := l.kill(a)
+	l.outrun(c)
+	x, _, _ := l.leader()
+	start()
+	pattern := "raft/snapshots/*[0-9]/state.bin"
+	if sender {
+		pattern = "raft/snapshots/*/state.bin"
 	}
-	l.t.Fatal("no snapshot was sent")
-	return nil
+	if !l.pauseWhen(a, pattern, 2*limit) {
+		l.t.Fatal("no snapshot was sent")
+	}
+	if !sender {
+		return l.kill(a)
+	}
+	defer func() { l.must(l.node(a).Resume()) }()
+	return l.kill(x)
 }
 
 // damage damages the files with the rows of a node, which must stop. The returned function replaces the node.
@@ -173,7 +191,8 @@ func (l *lab) damage(c *clients, how func(path string) error) (end func() int) {
 	before, err := os.ReadFile(n.Log)
 	l.must(err, n.Start())
 	l.waitFor("the damaged node to stop", func(ctx context.Context) (bool, error) {
-		return !n.Running(), l.client(n.HTTP).Stream(ctx, client.Op{Name: "cluster.snapshot.save"}, nil, 0, io.Discard) // reads all rows
+		_ = l.client(n.HTTP).Stream(ctx, client.Op{Name: "cluster.snapshot.save"}, nil, 0, io.Discard) // reads all rows
+		return !n.Running(), nil
 	})
 	if log, err := os.ReadFile(n.Log); err != nil || !strings.Contains(string(log[len(before):]), storage.RepairAdvice) {
 		l.t.Errorf("%s does not say how to replace it: %v\n%s", n.Name, err, logTail(n))
@@ -205,12 +224,12 @@ func storeFaults() []fault {
 		{"kill -9 during a snapshot", func(l *lab, c *clients) func() int {
 			return l.killWhen(c, "raft/snapshots/*.tmp/checkpoint/MANIFEST-*")
 		}},
-		{"kill -9 of the receiver of a transfer", func(l *lab, c *clients) func() int { return l.killDuringTransfer(c, false) }},
 	}
 	if !isLong() {
 		return list
 	}
 	return append(list,
+		fault{"kill -9 of the receiver of a transfer", func(l *lab, c *clients) func() int { return l.killDuringTransfer(c, false) }},
 		fault{"kill -9 of the sender of a transfer", func(l *lab, c *clients) func() int { return l.killDuringTransfer(c, true) }},
 		fault{"stored rows are altered", func(l *lab, c *clients) func() int { return l.damage(c, overwrite) }},
 		fault{"stored rows are truncated", func(l *lab, c *clients) func() int {

@@ -128,16 +128,16 @@ func (b *backups) runOnce(ctx context.Context) (next time.Duration) {
 // pausedPrefix begins the error in the status while snapshots are paused.
 const pausedPrefix = "paused: "
 
-// fileDue reports whether the next snapshot is a file: the last one is a day old, or a checkpoint would be a copy as well.
+// fileDue reports whether the next snapshot is a file: the last one is a day old or would expire, or a checkpoint would be a copy as well.
 func (b *backups) fileDue(now time.Time) bool {
-	if last := newestFile(b.list()); last.path == "" || now.Sub(last.at) >= fileEvery || last.at.After(now) {
+	if last := newestFile(b.list()); last.path == "" || now.Sub(last.at) >= min(fileEvery, cmp.Or(b.age, fileEvery)) || last.at.After(now) {
 		return true
 	}
 	link := filepath.Join(b.dir, b.tempPrefix()+"0")
 	return errors.Join(os.Link(b.probe, link), os.Remove(link)) != nil
 }
 
-// checkSpace returns an error if the disk is nearly full, or if a file of the size of the newest snapshot would fill it.
+// checkSpace returns an error if another file or checkpoint of the size of the newest would fill the disk.
 func (b *backups) checkSpace(asFile bool) error {
 	dir := b.dir
 	if _, err := os.Stat(dir); err != nil {
@@ -148,8 +148,12 @@ func (b *backups) checkSpace(asFile bool) error {
 		return nil //nolint:nilerr // unknown space is no reason to write no snapshot
 	}
 	need := int64(0)
-	if old := b.list(); len(old) > 0 && asFile {
-		need = int64(old[len(old)-1].status().Bytes)
+	for _, old := range b.list() {
+		if asFile {
+			need = int64(old.status().Bytes)
+		} else if size, ok := state.CheckpointBytes(old.path); ok {
+			need = size
+		}
 	}
 	if !storage.NearlyFull(free-need, total) {
 		return nil
