@@ -146,7 +146,8 @@ func describeOffset(d time.Duration) string {
 // of the current state would. This node must be a voter and becomes the leader. It returns Conflict if the time is not
 // ahead or a majority of the voters does not confirm this node's clock, and otherwise the errors of RestoreSealed.
 func (n *Node) ResetTime(ctx context.Context) error {
-	ctx, cancel := n.deadline(ctx)
+	size := n.disk.Snapshots.NewestBytes()
+	ctx, cancel := context.WithTimeout(ctx, n.cfg.Timing.Deadline+time.Duration(size>>20)*time.Second) // all rows are written again
 	defer cancel()
 	now, err := n.catchUp(ctx, 0)
 	if err != nil {
@@ -166,6 +167,9 @@ func (n *Node) ResetTime(ctx context.Context) error {
 	}
 	if now.Sub(n.cfg.Now()) <= clockTolerance {
 		return model.Errorf(model.Conflict, "the cluster's time, %s, is not ahead of the nodes' clocks: if it is wrong, correct the clocks first; nothing was changed", now.Format(time.RFC3339))
+	}
+	if err := n.checkRoomForRestore(ctx, size, 0); err != nil {
+		return err
 	}
 	return n.replaceState(ctx, restoreRequest{backup: n.store, resetTime: true})
 }

@@ -266,7 +266,7 @@ func testRound(t *testing.T, r *rand.Rand, store string) {
 	c := clustertest.New(t, 3, clustertest.Together(), clustertest.WithStore(store), clustertest.WithConfig(func(_ int, cfg *cluster.Config) {
 		cfg.Timing.Heartbeat, cfg.Timing.LeaderLease, cfg.Timing.Multiplier = 0, 0, 1 // many elections
 		cfg.Timing.SnapshotBytes, cfg.Timing.TrailingLogs = 64<<10, 64
-		cfg.Timing.BufferBytes = 8 << 10 // so that most rows are on disk
+		cfg.Timing.BufferBytes = 32 << 10 // so that most rows are on disk
 	}))
 	for i := range 3 {
 		c.MoveClock(i, time.Duration(r.IntN(1200)-600)*time.Second)

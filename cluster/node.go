@@ -395,7 +395,9 @@ func (n *Node) stopAll(stopReaders func()) error {
 		errs = append(errs, n.disk.Close())
 	}
 	if n.store != nil {
-		errs = append(errs, n.store.Close())
+		if err := n.store.Close(); err != nil && !storage.IsFull(err) { // its files are not needed
+			errs = append(errs, err)
+		}
 	}
 	return errors.Join(append(errs, n.lock.Close())...)
 }

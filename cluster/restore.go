@@ -144,7 +144,7 @@ func (n *Node) RestoreSealed(ctx context.Context, r io.Reader, keys *seal.Keyrin
 	if err := n.checkBackupKeys(backup.View(), keys); err != nil {
 		return err
 	}
-	if err := n.checkRoomForRestore(ctx, int64(size)); err != nil {
+	if err := n.checkRoomForRestore(ctx, int64(size), int64(size)); err != nil {
 		return err
 	}
 	return n.replaceState(ctx, restoreRequest{backup: backup, read: closeBackup, keys: keys})
@@ -328,12 +328,12 @@ func (n *Node) checkOwnRoom() error {
 }
 
 // checkRoomForRestore returns an error if a member that answers cannot store a snapshot of that size and load it. This
-// node has loaded it once, and deletes those files before it loads it again.
-func (n *Node) checkRoomForRestore(ctx context.Context, size int64) (err error) {
+// node frees some bytes in between.
+func (n *Node) checkRoomForRestore(ctx context.Context, size, freed int64) (err error) {
 	n.fetchInfos(ctx, n.Members(), func(m *Member, in info, silent error) {
 		need := 2 * size
 		if m.Name == n.cfg.Name {
-			need = size
+			need -= freed
 		}
 		if silent == nil && in.DiskTotal > 0 && storage.NearlyFull(in.DiskFree-need, in.DiskTotal) {
 			err = model.Errorf(model.Conflict, "the restore would fill the disk of %s, which has %d MiB free, with %d MiB: make room; nothing was changed",

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -55,6 +56,37 @@ func TestFailedAppendReturnsWhenPeerIsBack(t *testing.T) {
 			t.Fatal("an append without a peer succeeded")
 		}
 	})
+}
+
+func TestSnapshotTimesOutUnlessPeerAnswersHeartbeats(t *testing.T) {
+	for _, c := range []struct{ heartbeats, want time.Duration }{{0, rpcTimeout}, {12 * time.Second, 20 * time.Second}, {time.Hour, loadFactor * rpcTimeout}} {
+		synctest.Test(t, func(t *testing.T) {
+			layer := &silentLayer{}
+			tr := newRaft(raft.NewNetworkTransport(layer, 1, rpcTimeout, io.Discard), RaftOptions{})
+			defer tr.Close()
+			layer.isLoading = func() bool { return tr.isLoading("b") }
+			began := time.Now()
+			for at := time.Second; at < c.heartbeats; at += time.Second {
+				defer time.AfterFunc(at, func() { tr.countHeartbeat("b") }).Stop()
+			}
+			err := tr.InstallSnapshot("b", "b:1", &raft.InstallSnapshotRequest{Size: 4}, &raft.InstallSnapshotResponse{}, strings.NewReader("rows"))
+			if took := time.Since(began); err == nil || took != c.want {
+				t.Errorf("with heartbeats for %s it ended after %s: %v", c.heartbeats, took, err)
+			}
+		})
+	}
+}
+
+// silentLayer connects to a peer that reads everything and never answers.
+type silentLayer struct {
+	failingLayer
+	isLoading func() bool
+}
+
+func (s *silentLayer) Dial(raft.ServerAddress, time.Duration) (net.Conn, error) {
+	own, peer := net.Pipe()
+	go func() { _, _ = io.Copy(io.Discard, peer) }()
+	return &raftConn{Conn: own, unhook: func() bool { return true }, isLoading: s.isLoading}, nil
 }
 
 // unreachable returns a transport on which every dial fails.

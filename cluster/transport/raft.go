@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"os"
 	"strings"
 	"sync"
 	"time"
@@ -55,12 +56,17 @@ type RaftTransport struct {
 	opt                    RaftOptions
 
 	mu         sync.Mutex
-	leadsTerm  func(term uint64) bool   // nil until SetIsLeader
-	heartbeats map[raft.ServerID]uint64 // answered heartbeats
+	leadsTerm  func(term uint64) bool      // nil until SetIsLeader
+	heartbeats map[raft.ServerID]uint64    // answered heartbeats
+	answered   map[raft.ServerID]time.Time // the last of them
+	loading    map[raft.ServerID]time.Time // until when a peer may take to load the snapshot that it is sent
 }
 
-// rpcTimeout is how long a peer may take to answer.
-const rpcTimeout = 5 * time.Second
+const (
+	rpcTimeout   = 5 * time.Second // until a peer has answered
+	timeoutScale = 4 << 20         // bytes of a snapshot for each rpcTimeout, so that a peer which no longer reads is noticed
+	loadFactor   = 12              // multiplies that time for a peer that has the snapshot, and answers heartbeats
+)
 
 // retryCheck is how often a failed append checks whether its peer is back.
 const retryCheck = 20 * time.Millisecond
@@ -69,12 +75,15 @@ var errStalled = errors.New("this node's log is stuck, so it must not act as a l
 
 // NewRaft returns a transport for raft over m.
 func NewRaft(m *Mux, o RaftOptions) *RaftTransport {
+	stream := &streamLayer{Listener: m.Listener(Raft), mux: m, advertise: address(o.Advertise), locate: o.Locate}
 	inner := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream: &streamLayer{Listener: m.Listener(Raft), mux: m, advertise: address(o.Advertise), locate: o.Locate}, MaxPool: 3, Timeout: rpcTimeout, Logger: o.Log,
+		Stream: stream, MaxPool: 3, Timeout: rpcTimeout, Logger: o.Log,
 		ServerAddressProvider: byID{},
 	})
-	inner.TimeoutScale = 4 << 20 // bytes of a snapshot for each timeout, so that a peer which no longer reads is noticed
-	return newRaft(inner, o)
+	inner.TimeoutScale = timeoutScale
+	t := newRaft(inner, o)
+	stream.isLoading = t.isLoading
+	return t
 }
 
 // byID makes raft dial and pool connections by the id of their server. With addresses, the replication to a removed server
@@ -91,7 +100,9 @@ func (*RaftTransport) EncodePeer(_ raft.ServerID, addr raft.ServerAddress) []byt
 }
 
 func newRaft(inner *raft.NetworkTransport, o RaftOptions) *RaftTransport {
-	return &RaftTransport{NetworkTransport: inner, opt: o, heartbeats: map[raft.ServerID]uint64{}}
+	return &RaftTransport{
+		NetworkTransport: inner, opt: o, heartbeats: map[raft.ServerID]uint64{}, answered: map[raft.ServerID]time.Time{}, loading: map[raft.ServerID]time.Time{},
+	}
 }
 
 // SetIsLeader sets a function that reports whether this node leads in a term. It is set later, since raft needs
@@ -142,7 +153,23 @@ func (t *RaftTransport) InstallSnapshot(id raft.ServerID, target raft.ServerAddr
 		defer stream.Close() //nolint:errcheck // read only
 		args.Size, data = size, stream
 	}
+	t.setLoading(id, time.Now().Add(loadFactor*rpcTimeout*time.Duration(1+args.Size/timeoutScale)))
+	defer t.setLoading(id, time.Time{})
 	return t.NetworkTransport.InstallSnapshot(id, target, args, resp, data)
+}
+
+func (t *RaftTransport) setLoading(id raft.ServerID, until time.Time) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.loading[id] = until
+}
+
+// isLoading reports whether to wait longer for a peer. It answers a snapshot only when it has written the rows to its disk.
+// Raft would send it again after its timeout, and a peer with a slow disk would never catch up.
+func (t *RaftTransport) isLoading(id raft.ServerID) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return time.Now().Before(t.loading[id]) && time.Since(t.answered[id]) < rpcTimeout
 }
 
 // StartElection asks a peer to begin an election at once, although it follows a leader.
@@ -155,6 +182,7 @@ func (t *RaftTransport) countHeartbeat(id raft.ServerID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.heartbeats[id]++
+	t.answered[id] = time.Now()
 }
 
 func (t *RaftTransport) heartbeatsOf(id raft.ServerID) uint64 {
@@ -262,6 +290,7 @@ type streamLayer struct {
 	mux       *Mux
 	advertise address
 	locate    func(id raft.ServerID) []string
+	isLoading func(id raft.ServerID) bool
 }
 
 // Addr returns the advertised address, which raft sends to other nodes.
@@ -282,7 +311,7 @@ func (s *streamLayer) Dial(server raft.ServerAddress, timeout time.Duration) (ne
 	}
 	// Raft waits for running transfers before it stops, and a snapshot to a peer that no longer reads takes
 	// minutes.
-	return &raftConn{Conn: c, unhook: context.AfterFunc(s.mux.ctx, func() { _ = closePlain(c) })}, nil
+	return &raftConn{Conn: c, isLoading: func() bool { return s.isLoading(id) }, unhook: context.AfterFunc(s.mux.ctx, func() { _ = closePlain(c) })}, nil
 }
 
 func (s *streamLayer) dialNode(addr string, id raft.ServerID, timeout time.Duration) (net.Conn, error) {
@@ -302,7 +331,21 @@ func (s *streamLayer) dialNode(addr string, id raft.ServerID, timeout time.Durat
 // raftConn is closed together with the mux.
 type raftConn struct {
 	net.Conn
-	unhook func() bool
+	unhook    func() bool
+	isLoading func() bool
+}
+
+// Read continues after its deadline while the peer loads a snapshot.
+func (d *raftConn) Read(p []byte) (int, error) {
+	for {
+		n, err := d.Conn.Read(p)
+		if n > 0 || !errors.Is(err, os.ErrDeadlineExceeded) || !d.isLoading() {
+			return n, err
+		}
+		if err := d.SetReadDeadline(time.Now().Add(rpcTimeout)); err != nil {
+			return 0, err
+		}
+	}
 }
 
 func (d *raftConn) Close() error {
