@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"cmp"
 	"errors"
 	"time"
 
@@ -24,6 +25,11 @@ type position struct {
 	written     time.Time
 	bytes       int64
 	stream      bool // it is no checkpoint
+}
+
+// compare orders snapshots from the oldest to the newest.
+func (p *position) compare(q *position) int {
+	return cmp.Or(cmp.Compare(p.term, q.term), cmp.Compare(p.index, q.index), p.written.Compare(q.written))
 }
 
 // contradicts reports whether entries of a leader show that its log does not contain the snapshot at p.

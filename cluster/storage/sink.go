@@ -2,7 +2,6 @@ package storage
 
 import (
 	"bufio"
-	"cmp"
 	"errors"
 	"fmt"
 	"hash/crc32"
@@ -22,11 +21,7 @@ func (s *Snapshots) Create(version raft.SnapshotVersion, index, term uint64, con
 	if version != 1 {
 		return nil, fmt.Errorf("a snapshot of raft's version %d cannot be written", version)
 	}
-	ms := time.Now().UnixMilli()
-	if p := s.newest.Load(); p != nil && p.index == index && p.term == term { // the time decides which is newer
-		ms = max(ms, p.written.UnixMilli()+1)
-	}
-	id := fmt.Sprintf("%d-%d-%d", term, index, ms)
+	id := s.newID(index, term)
 	k := &sink{store: s, dir: filepath.Join(s.dir, id+tmpSuffix)}
 	k.meta.SnapshotMeta = raft.SnapshotMeta{Version: version, ID: id, Index: index, Term: term, Configuration: conf, ConfigurationIndex: confIndex}
 	if err := MakeDir(k.dir); err != nil {
@@ -38,6 +33,21 @@ func (s *Snapshots) Create(version raft.SnapshotVersion, index, term uint64, con
 	}
 	k.out = bufio.NewWriterSize(k.file, 64<<10)
 	return k, nil
+}
+
+// newID returns the id of a new snapshot. Its time is later than that of any other snapshot of the same entry, also of an
+// unfinished one: a node may receive a stream again while it replaces the first by a checkpoint.
+func (s *Snapshots) newID(index, term uint64) string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	next := &position{index: index, term: term, written: time.UnixMilli(time.Now().UnixMilli())}
+	for _, p := range []*position{s.newest.Load(), s.started} {
+		if p != nil && next.compare(p) <= 0 && p.index == index && p.term == term {
+			next.written = p.written.Add(time.Millisecond)
+		}
+	}
+	s.started = next
+	return fmt.Sprintf("%d-%d-%d", term, index, next.written.UnixMilli())
 }
 
 // sink writes a snapshot. It is not safe for concurrent use.
@@ -92,7 +102,7 @@ func (k *sink) Close() error {
 // commit gives the snapshot its name. It refuses a checkpoint that a snapshot from the leader has overtaken: raft
 // would take it for its last one, and vote as if it lacked the entries between them.
 func (k *sink) commit() error {
-	if p := k.store.newest.Load(); k.meta.Checkpoint && p != nil && cmp.Or(cmp.Compare(k.meta.Term, p.term), cmp.Compare(k.meta.Index, p.index)) < 0 {
+	if p := k.store.newest.Load(); k.meta.Checkpoint && p != nil && positionOf(&k.meta).compare(p) < 0 {
 		return fmt.Errorf("the snapshot of entry %d has arrived meanwhile", p.index)
 	}
 	if err := os.Rename(k.dir, strings.TrimSuffix(k.dir, tmpSuffix)); err != nil {

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+	"testing/synctest"
 
 	"github.com/hashicorp/raft"
 )
@@ -80,6 +81,21 @@ func TestCheckpointThatWasOvertakenIsDiscarded(t *testing.T) {
 	if index, _ := s.Newest(); index != 9 || !slices.Equal(dirsIn(t, dir), []string{id}) {
 		t.Errorf("the newest is of entry %d, and there are %v", index, dirsIn(t, dir))
 	}
+}
+
+func TestSnapshotsOfOneEntryAndMomentHaveTheirOwnDirectories(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) { // the clock stands still
+		s := snapStore(t, t.TempDir())
+		writeState(t, s, 7, stateOf(10))
+		k := startCheckpoint(t, s, 7)
+		id := writeState(t, s, 7, stateOf(20))
+		if err := k.Close(); err == nil || k.ID() == id {
+			t.Errorf("the checkpoint %s was written beside the later stream %s: %v", k.ID(), id, err)
+		}
+		if _, got, err := readState(s, id); err != nil || !slices.Equal(got, stateOf(20)) {
+			t.Errorf("the stream has %d bytes: %v", len(got), err)
+		}
+	})
 }
 
 func TestOlderSnapshotIsListedOnlyIfTheLogContinuesIt(t *testing.T) {

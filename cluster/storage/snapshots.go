@@ -50,6 +50,7 @@ type Snapshots struct {
 
 	mu      sync.Mutex     // held while snapshots are added and deleted
 	readers map[string]int // of checkpoints, by id
+	started *position      // of the last Create; may be nil
 }
 
 // OpenSnapshots opens the snapshots in a node's raft directory and removes unfinished ones. It fails if the

@@ -86,8 +86,13 @@ type silentLayer struct {
 func (s *silentLayer) Dial(raft.ServerAddress, time.Duration) (net.Conn, error) {
 	own, peer := net.Pipe()
 	go func() { _, _ = io.Copy(io.Discard, peer) }()
-	return &raftConn{Conn: own, unhook: func() bool { return true }, isLoading: s.isLoading}, nil
+	return plainConn{&raftConn{Conn: own, isLoading: s.isLoading}}, nil
 }
+
+// plainConn is a raftConn without TLS.
+type plainConn struct{ *raftConn }
+
+func (c plainConn) Close() error { return c.Conn.Close() }
 
 // unreachable returns a transport on which every dial fails.
 func unreachable(t *testing.T) *raft.NetworkTransport {
