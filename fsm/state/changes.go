@@ -2,6 +2,7 @@ package state
 
 import (
 	"maps"
+	"math"
 	"slices"
 )
 
@@ -45,40 +46,80 @@ func (p Position) Before(q Position) bool {
 	return p.restores < q.restores || p.restores == q.restores && p.index < q.index
 }
 
-// Difference holds the rows and ranges in which two states may differ. It checks the dependencies of many cached values faster
-// than a WatchSet for each.
+// Difference says in which rows and ranges two states may differ. It looks up the first dependencies in the change history. Once that
+// has cost as much as collecting all changes, it collects them. It is not safe for concurrent use.
 type Difference struct {
-	unknown bool // the change history does not reach back to both states
-	keys    map[changeKey]struct{}
-	filter  [1 << 14]bool // by the low bits of the keys; it saves most lookups in the map
+	st       *Store
+	restores uint64
+	since    uint64
+	unknown  bool // the change history does not reach back to both states
+	lookups  int  // dependencies that may still be looked up
+
+	keys   map[changeKey]struct{}
+	filter *[1 << 14]bool // by the low bits of the keys; it saves most lookups in the map
 }
 
 // DifferenceFrom returns in what the view may differ from an earlier or later state.
 func (v *View) DifferenceFrom(p Position) *Difference {
-	s, since := v.st, min(p.index, v.pub.index)
-	s.historyMu.RLock()
-	defer s.historyMu.RUnlock()
-	restores := s.pub.Load().restores
-	if p.store != s || p.restores != restores || v.pub.restores != restores || p.epoch != v.pub.epoch || since < s.history.floor() {
-		return &Difference{unknown: true}
+	d := &Difference{st: v.st, restores: p.restores, since: min(p.index, v.pub.index)}
+	d.unknown = p.store != v.st || p.restores != v.pub.restores || p.epoch != v.pub.epoch
+	d.withHistory(func(h *history) {
+		generations := h.after(d.since)
+		for _, g := range generations {
+			d.lookups += len(g.changes) / len(generations)
+		}
+	})
+	return d
+}
+
+// withHistory calls f with the change history, if that still has all changes of the difference.
+func (d *Difference) withHistory(f func(*history)) {
+	d.st.historyMu.RLock()
+	defer d.st.historyMu.RUnlock()
+	if d.unknown = d.unknown || d.st.pub.Load().restores != d.restores || d.since < d.st.history.floor(); !d.unknown {
+		f(d.st.history)
 	}
-	d := &Difference{keys: map[changeKey]struct{}{}}
-	for _, g := range slices.Backward(s.history.generations) {
+}
+
+// after returns the generations that may have changes after an index, which must not be below the floor.
+func (h *history) after(index uint64) []*generation {
+	i := len(h.generations) - 1
+	for h.generations[i].begin > index {
+		i--
+	}
+	return h.generations[i:]
+}
+
+func (d *Difference) collect(h *history) {
+	d.keys, d.filter = map[changeKey]struct{}{}, new([1 << 14]bool)
+	for _, g := range h.after(d.since) {
+		d.st.noteRead(changesRead, len(g.changes))
 		for key, index := range g.changes {
-			if index > since {
+			if index > d.since {
 				d.keys[key] = struct{}{}
 				d.filter[key%changeKey(len(d.filter))] = true
 			}
 		}
-		if g.begin <= since {
-			break
-		}
 	}
-	return d
 }
 
+// changesRead is the name under which OnRead counts entries of the change history.
+const changesRead = "_changes"
+
 // Affects reports whether a value with these dependencies must be computed again.
-func (d *Difference) Affects(deps Dependencies) bool {
+func (d *Difference) Affects(deps Dependencies) (affected bool) {
+	if d.keys == nil && !d.unknown {
+		d.withHistory(func(h *history) {
+			if d.lookups -= len(deps); d.lookups < 0 {
+				d.collect(h)
+				return
+			}
+			affected = slices.ContainsFunc(deps, func(key changeKey) bool { return h.changedAfter(key, d.since) })
+		})
+	}
+	if d.keys == nil {
+		return affected || d.unknown
+	}
 	for _, key := range deps {
 		if !d.filter[key%changeKey(len(d.filter))] {
 			continue
@@ -87,7 +128,28 @@ func (d *Difference) Affects(deps Dependencies) bool {
 			return true
 		}
 	}
-	return d.unknown
+	return false
+}
+
+// RangeChanged reports whether List may return other rows for a range.
+func RangeChanged[T any, P rowPtr[T]](d *Difference, rng string) bool {
+	table := P(nil).Table()
+	return d.Affects(Dependencies{changeKeyOf(changeMembers, table, rng), changeKeyOf(changeContent, table, rng)})
+}
+
+// EventCursor lets a duty follow the events from one view to the next. The zero value is before all states.
+type EventCursor struct{ at Position }
+
+// Advance moves the cursor to a view, and calls f with the events on the way. It returns false if they are not known, as in the first
+// call and after a restore: then anything may have changed.
+func (c *EventCursor) Advance(v *View, f func(*Event)) bool {
+	from := c.at
+	c.at = v.Position()
+	if from.store != v.st || from.restores != c.at.restores || from.epoch != c.at.epoch {
+		return false
+	}
+	_, _, err := Events(v, Version{Index: from.index, Pos: math.MaxUint32}, math.MaxInt, func(e *Event) bool { f(e); return false })
+	return err == nil
 }
 
 // Committed returns the view that a reader is based on: without the writes of a transaction, and without causing conflicts. It

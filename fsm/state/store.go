@@ -57,6 +57,7 @@ type Options struct {
 // Restore and Load, which belong to the goroutine that applies the log.
 type Store struct {
 	pub      atomic.Pointer[published]
+	onRead   atomic.Pointer[func(table string, n int)]
 	watchers watchers
 	locks    lockQueues
 	enc      *zstd.Encoder // of contents; safe for concurrent EncodeAll

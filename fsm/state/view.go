@@ -60,21 +60,24 @@ func (v *View) Await(ctx context.Context, index uint64) (*View, error) {
 
 func (v *View) store() *Store { return v.st }
 
-func (v *View) peek(table, key string) *record { return v.pub.row(table, key) }
+func (v *View) peek(table, key string) *record {
+	v.st.noteRead(table, 1)
+	return v.pub.row(table, key)
+}
 
 func (v *View) row(table, key string) *record {
 	if v.ws != nil {
 		v.ws.add(v, changeRow, table, key)
 		v.ws.add(v, changeExists, table, key)
 	}
-	return v.pub.row(table, key)
+	return v.peek(table, key)
 }
 
 func (v *View) unique(table, rng string) *record {
 	if v.ws != nil {
 		v.ws.add(v, changeMembers, table, rng)
 	}
-	keys := v.pub.keys(table, rng, 1)
+	keys := v.firstKeys(table, rng, 1)
 	if len(keys) == 0 {
 		return nil
 	}
@@ -86,14 +89,23 @@ func (v *View) members(table, rng string) []*record {
 		v.ws.add(v, changeMembers, table, rng)
 		v.ws.add(v, changeContent, table, rng)
 	}
-	return v.pub.list(table, rng)
+	recs := v.pub.list(table, rng)
+	v.st.noteRead(table, max(len(recs), 1))
+	return recs
 }
 
 func (v *View) keys(table, rng string) []string {
 	if v.ws != nil {
 		v.ws.add(v, changeMembers, table, rng)
 	}
-	return v.pub.keys(table, rng, math.MaxInt)
+	return v.firstKeys(table, rng, math.MaxInt)
+}
+
+// firstKeys returns at most n keys of a range. The read is not watched.
+func (v *View) firstKeys(table, rng string, n int) []string {
+	keys := v.pub.keys(table, rng, n)
+	v.st.noteRead(table+KeysSuffix, max(len(keys), 1))
+	return keys
 }
 
 // Exceeds reports whether a range has more than n rows. It reads at most n+1 keys, and is watched like Keys.
@@ -102,5 +114,5 @@ func Exceeds[T any, P rowPtr[T]](v *View, rng string, n int) bool {
 	if v.ws != nil {
 		v.ws.add(v, changeMembers, table, rng)
 	}
-	return len(v.pub.keys(table, rng, n+1)) > n
+	return len(v.firstKeys(table, rng, n+1)) > n
 }

@@ -1,0 +1,30 @@
+package statetest
+
+import "sync"
+
+// Cost is what some work has read and written.
+type Cost struct {
+	Reads   map[string]int // rows by table, and keys by table and state.KeysSuffix
+	Total   int            // of Reads
+	Commits int
+}
+
+// Measure returns the cost of f, together with that of everything that uses the store meanwhile.
+func (db *DB) Measure(f func()) Cost {
+	var mu sync.Mutex
+	cost, before, ended := Cost{Reads: map[string]int{}}, db.st.AppliedIndex(), false
+	db.st.OnRead(func(table string, n int) {
+		mu.Lock()
+		defer mu.Unlock()
+		if !ended {
+			cost.Reads[table] += n
+			cost.Total += n
+		}
+	})
+	defer db.st.OnRead(nil)
+	f()
+	mu.Lock()
+	defer mu.Unlock()
+	ended, cost.Commits = true, int(db.st.AppliedIndex()-before)
+	return cost
+}
