@@ -100,7 +100,7 @@ type Timing struct {
 	QueueBytes    int           // size of queued commits beyond which callers get an error with RetryAfter; 16 MiB
 	SlowWrite     time.Duration // a slower write to the log makes the leader transfer its leadership; 3 s
 	DiskCheck     time.Duration // interval of disk checks; 1 s
-	Collect       time.Duration // interval at which unreferenced contents are searched; 1 h
+	Collect       time.Duration // shortest interval at which unreferenced contents are searched; 1 h
 	ContentAge    time.Duration // age at which they are deleted, so that a content can be stored before its row; 24 h
 	SegmentBytes  int           // size of each file of storage.WAL, which is allocated at once; 16 MiB
 }

@@ -5,11 +5,8 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
-
-	"github.com/muster-hq/muster/fsm/seal"
 )
 
 // Garbage collection of contents takes two steps, so that a commit that starts to reference a content cannot lose it.
@@ -29,10 +26,11 @@ import (
 // The value is the leader's time in Unix seconds.
 const tableUnreferenced = "_unreferenced"
 
-// tableCollected holds one row, with the time of the last deletion.
+// tableCollected holds two rows: the time of the last deletion, and when the next collection is due.
 const (
 	tableCollected = "_collected"
 	lastCollection = "last"
+	nextCollection = "next"
 )
 
 const digestLen = 64
@@ -56,59 +54,189 @@ func keepContent(tx *Tx, key string) {
 	}
 }
 
+// NextCollection returns the time that PutNextCollection has stored, or the zero time.
+func NextCollection(r Reader) time.Time {
+	if rec := r.row(tableCollected, nextCollection); rec != nil {
+		return markTime(rec)
+	}
+	return time.Time{}
+}
+
+// PutNextCollection stores when CollectContents is due again, for the next leader.
+func PutNextCollection(tx *Tx, due time.Time) error {
+	return putRaw(tx, tableCollected, nextCollection, binary.AppendVarint(nil, due.Unix()))
+}
+
 // CollectContents marks the contents that no row of the view references, and deletes those that have been marked for
-// longer than age. It writes commits of limited size, and pauses while other commits arrive. After an error, the next
-// call continues.
+// longer than age. Its memory and its commits are of limited size, and it pauses while other commits arrive. After an
+// error, the next call continues.
 func CollectContents(ctx context.Context, u Updater, v *View, age time.Duration) (Collected, error) {
-	var out Collected
-	s, err := newSweep(ctx, v)
-	if err != nil || s == nil {
-		return out, err
-	}
-	var mark, unmark, remove []string
-	for _, key := range s.unreferenced() {
-		if since, ok := s.marks[key]; !ok {
-			mark = append(mark, key)
-		} else if v.Now().Sub(since) > age {
-			remove = append(remove, key)
+	return collectContents(ctx, u, v, age, sweepContents)
+}
+
+func collectContents(ctx context.Context, u Updater, v *View, age time.Duration, most int) (Collected, error) {
+	c := &collection{u: u, v: v, age: age, scan: newScan(v)}
+	for s := newSweep(c.scan, most); ; s.next() {
+		if err := s.findReferences(ctx); err != nil {
+			return c.done, err
+		}
+		if err := c.collectHeads(ctx, s); err != nil {
+			return c.done, err
+		}
+		if s.last() {
+			break
 		}
 	}
-	for key := range s.marks {
-		if s.referenced[key] || !s.exists(key) {
-			unmark = append(unmark, key)
+	if err := c.collectUploads(ctx); err != nil {
+		return c.done, err
+	}
+	err := c.flush(ctx)
+	return c.done, err
+}
+
+// collection gathers what the next commit of CollectContents writes.
+type collection struct {
+	u    Updater
+	v    *View
+	age  time.Duration
+	scan *scan
+	done Collected
+
+	mark, unmark []string
+	remove       []garbage
+	rows         int // that the deletion of remove writes
+}
+
+// garbage is a content or an incomplete upload that nothing references.
+type garbage struct {
+	key    string
+	nonce  string // of a content
+	chunks []string
+}
+
+// isContent reports whether a key is that of a content, not of an upload's chunks.
+func isContent(key string) bool { return !strings.Contains(key, "/") }
+
+// collectHeads marks, deletes and unmarks the contents that a sweep covers.
+func (c *collection) collectHeads(ctx context.Context, s *sweep) error {
+	err := c.scan.eachHead(ctx, func(key string, head contentHead) error {
+		if referenced, covered := s.referenced(key, head); referenced || !covered {
+			return nil
+		}
+		g := garbage{key: key, nonce: head.nonce}
+		for n := range head.chunks {
+			g.chunks = append(g.chunks, head.chunkKey(key, n))
+		}
+		return c.add(ctx, g)
+	})
+	if err != nil {
+		return err
+	}
+	return c.scan.rows(ctx, tableUnreferenced+sep, func(mark *record) error {
+		stale, err := c.isStale(ctx, s, mark.key)
+		if err != nil || !stale {
+			return err
+		}
+		if c.unmark = append(c.unmark, mark.key); len(c.unmark) < collectMarks {
+			return nil
+		}
+		return c.flush(ctx)
+	})
+}
+
+// isStale reports whether the mark with a key belongs to something that is referenced or does not exist.
+func (c *collection) isStale(ctx context.Context, s *sweep, key string) (bool, error) {
+	content, nonce, upload := strings.Cut(key, "/")
+	head, exists, err := c.head(content)
+	switch {
+	case err != nil:
+		return false, err
+	case !upload && exists:
+		referenced, covered := s.referenced(key, head)
+		return referenced && covered, nil
+	case !s.last(): // the other cases need no sweep
+		return false, nil
+	case !upload || exists && head.nonce == nonce:
+		return true, nil
+	}
+	hasChunks := false
+	err = c.scan.rows(ctx, tableChunks+sep+key+"/", func(*record) error { hasChunks = true; return nil })
+	return !hasChunks, err
+}
+
+func (c *collection) head(key string) (head contentHead, exists bool, err error) {
+	rec := c.v.peek(tableContents, key)
+	if rec == nil {
+		return head, false, nil
+	}
+	head, err = headOf(c.v, rec)
+	return head, true, err
+}
+
+// collectUploads marks and deletes the chunks that belong to no content.
+func (c *collection) collectUploads(ctx context.Context) error {
+	var g garbage
+	end := func() error {
+		content, nonce, _ := strings.Cut(g.key, "/")
+		if head, _, err := c.head(content); err != nil || len(g.chunks) == 0 || head.nonce == nonce {
+			return err
+		}
+		return c.add(ctx, g)
+	}
+	err := c.scan.rows(ctx, tableChunks+sep, func(rec *record) error {
+		if upload := rec.key[:max(strings.LastIndexByte(rec.key, '/'), 0)]; upload != g.key {
+			if err := end(); err != nil {
+				return err
+			}
+			g = garbage{key: upload}
+		}
+		g.chunks = append(g.chunks, rec.key)
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	return end()
+}
+
+// add marks garbage, or deletes it if its mark is old enough.
+func (c *collection) add(ctx context.Context, g garbage) error {
+	mark, rows := c.v.peek(tableUnreferenced, g.key), len(g.chunks)+2
+	if len(c.mark) == collectMarks || c.rows+rows >= collectRows { // one more is the row of tableCollected
+		if err := c.flush(ctx); err != nil {
+			return err
 		}
 	}
-	slices.Sort(unmark)
-	for keys := range slices.Chunk(mark, collectMarks) {
-		if err := u.Update(ctx, func(tx *Tx) error { return markUnreferenced(tx, keys) }); err != nil {
-			return out, fmt.Errorf("mark unreferenced contents: %w", err)
-		}
-		out.Marked += len(keys)
+	if mark == nil {
+		c.mark = append(c.mark, g.key)
+	} else if c.v.Now().Sub(markTime(mark)) > c.age {
+		c.remove, c.rows = append(c.remove, g), c.rows+rows
 	}
-	for keys := range slices.Chunk(unmark, collectMarks) {
-		if err := u.Update(ctx, func(tx *Tx) error {
-			for _, key := range keys {
+	return nil
+}
+
+// flush commits what was gathered.
+func (c *collection) flush(ctx context.Context) error {
+	if len(c.mark)+len(c.unmark) > 0 {
+		err := c.u.Update(ctx, func(tx *Tx) error {
+			for _, key := range c.unmark {
 				keepContent(tx, key)
 			}
-			return nil
-		}); err != nil {
-			return out, fmt.Errorf("unmark referenced contents: %w", err)
+			return markUnreferenced(tx, c.mark)
+		})
+		if err != nil {
+			return fmt.Errorf("mark unreferenced contents: %w", err)
 		}
+		c.done.Marked += len(c.mark)
 	}
-	for len(remove) > 0 {
-		n, rows := 0, 1 // the row of tableCollected
-		for n < len(remove) && (n == 0 || rows+len(s.parts[remove[n]])+2 <= collectRows) {
-			rows += len(s.parts[remove[n]]) + 2
-			n++
+	if deleted := 0; len(c.remove) > 0 {
+		if err := c.u.Update(ctx, func(tx *Tx) error { deleted = deleteGarbage(tx, c.remove, c.age); return nil }); err != nil {
+			return fmt.Errorf("delete unreferenced contents: %w", err)
 		}
-		deleted := 0
-		if err := u.Update(ctx, func(tx *Tx) error { deleted = s.delete(tx, remove[:n], age); return nil }); err != nil {
-			return out, fmt.Errorf("delete unreferenced contents: %w", err)
-		}
-		out.Deleted += deleted
-		remove = remove[n:]
+		c.done.Deleted += deleted
 	}
-	return out, nil
+	c.mark, c.unmark, c.remove, c.rows = nil, nil, nil, 0
+	return nil
 }
 
 func markUnreferenced(tx *Tx, keys []string) error {
@@ -119,131 +247,6 @@ func markUnreferenced(tx *Tx, keys []string) error {
 		if err := putRaw(tx, tableUnreferenced, key, binary.AppendVarint(nil, tx.Now().Unix())); err != nil {
 			return err
 		}
-	}
-	return nil
-}
-
-// sweep describes the contents in a view.
-type sweep struct {
-	heads      map[string]contentHead
-	byDigest   map[string][]string  // keys of contents
-	parts      map[string][]string  // keys of chunks, by the content's key and by its key and nonce
-	marks      map[string]time.Time // when a key was marked
-	referenced map[string]bool      // keys of contents and uploads that must be kept
-}
-
-// isContent reports whether a key is that of a content, not of an upload's chunks.
-func isContent(key string) bool { return !strings.Contains(key, "/") }
-
-// newSweep reads all rows of a view. It returns nil if the view has no contents.
-func newSweep(ctx context.Context, v *View) (*sweep, error) {
-	s := &sweep{heads: map[string]contentHead{}, parts: map[string][]string{}, marks: map[string]time.Time{}, referenced: map[string]bool{},
-		byDigest: map[string][]string{}}
-	for _, table := range []string{tableContents, tableChunks, tableUnreferenced} {
-		if err := v.pub.each(table+sep, func(rec *record) error { return s.add(v, rec) }); err != nil {
-			return nil, err
-		}
-	}
-	if len(s.heads)+len(s.parts)+len(s.marks) == 0 {
-		return nil, nil
-	}
-	for key, head := range s.heads {
-		own := key + "/" + head.nonce
-		s.parts[key] = s.parts[own]
-		s.referenced[own] = true // chunks are deleted together with their content
-	}
-	p := pacer{st: v.st, index: v.st.AppliedIndex(), began: time.Now()}
-	err := v.pub.each("", func(rec *record) error {
-		if rec.sealed() && !isContentTable(rec.table) {
-			value, err := openValue(v, rec)
-			if errors.Is(err, errKeyGone) {
-				return nil // the row can never be read again
-			}
-			if err != nil { // its references are unknown
-				return unreadable(err)
-			}
-			domain, _ := seal.DomainOf(rec.value)
-			s.addReferences(value, string(domain))
-		}
-		return p.step(ctx)
-	})
-	if err != nil {
-		return nil, err
-	}
-	return s, s.followLists(ctx, v, &p)
-}
-
-// followLists adds the contents that referenced lists name.
-func (s *sweep) followLists(ctx context.Context, v *View, p *pacer) error {
-	seen := map[string]bool{}
-	for more := true; more; {
-		more = false
-		for key, head := range s.heads {
-			if head.list == 0 || seen[key] || !s.referenced[key] {
-				continue
-			}
-			seen[key], more = true, true
-			value, err := readContent(v, v.peek(tableContents, key), head.digest)
-			if err != nil {
-				return fmt.Errorf("content %s: %w", key, err)
-			}
-			s.addReferences(value, contentDomain(key))
-			if err := p.step(ctx); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
-}
-
-// paceSteps is the number of steps between two checks for new log entries: some tenths of a millisecond of work.
-const paceSteps = 128
-
-// pacer pauses long background work while the node applies log entries, so that commits get the processor.
-type pacer struct {
-	st    *Store
-	index uint64 // applied index at the last check
-	began time.Time
-	steps int
-}
-
-// step counts a small unit of work, such as one row, and may pause. It returns the context's error.
-func (p *pacer) step(ctx context.Context) error {
-	if p.steps++; p.steps%paceSteps != 0 {
-		return nil
-	}
-	index := p.st.AppliedIndex()
-	if index == p.index {
-		return nil
-	}
-	p.index = index
-	rest := time.NewTimer(min(2*time.Since(p.began), 20*time.Millisecond))
-	defer rest.Stop()
-	select {
-	case <-rest.C:
-	case <-ctx.Done():
-		return fmt.Errorf("pause for other commits: %w", ctx.Err())
-	}
-	p.began = time.Now()
-	return nil
-}
-
-// add records a row of the tables about contents.
-func (s *sweep) add(v *View, rec *record) (err error) {
-	switch rec.table {
-	case tableContents:
-		if s.heads[rec.key], err = headOf(v, rec); err != nil {
-			return fmt.Errorf("content %s: %w", rec.key, err)
-		}
-		if digest := s.heads[rec.key].digest; digest != "" {
-			s.byDigest[digest] = append(s.byDigest[digest], rec.key)
-		}
-	case tableChunks:
-		if i := strings.LastIndexByte(rec.key, '/'); i > 0 {
-			s.parts[rec.key[:i]] = append(s.parts[rec.key[:i]], rec.key)
-		}
-	case tableUnreferenced:
-		s.marks[rec.key] = markTime(rec)
 	}
 	return nil
 }
@@ -269,54 +272,11 @@ func headOf(r Reader, rec *record) (contentHead, error) {
 	return decodeHead(value)
 }
 
-// addReferences records which contents of a domain the value of a row references.
-func (s *sweep) addReferences(value []byte, domain string) {
-	run := 0
-	for i, c := range value {
-		if c >= '0' && c <= '9' || c >= 'a' && c <= 'f' {
-			if run++; run >= digestLen {
-				for _, key := range s.byDigest[string(value[i+1-digestLen:i+1])] {
-					if contentDomain(key) == domain {
-						s.referenced[key] = true
-					}
-				}
-			}
-			continue
-		}
-		run = 0
-	}
-}
-
-// exists reports whether the view has the content or the chunks of a key.
-func (s *sweep) exists(key string) bool {
-	if isContent(key) {
-		_, ok := s.heads[key]
-		return ok
-	}
-	return len(s.parts[key]) > 0
-}
-
-// unreferenced returns the sorted keys of contents and uploads that nothing references.
-func (s *sweep) unreferenced() []string {
-	var out []string
-	for digest := range s.heads {
-		if !s.referenced[digest] {
-			out = append(out, digest)
-		}
-	}
-	for key := range s.parts {
-		if !isContent(key) && !s.referenced[key] {
-			out = append(out, key)
-		}
-	}
-	slices.Sort(out)
-	return out
-}
-
-// delete deletes the contents and chunks of keys that have not changed since the sweep and were marked for longer than
-// age. It returns the number of deleted keys.
-func (s *sweep) delete(tx *Tx, keys []string, age time.Duration) (deleted int) {
-	for _, key := range keys {
+// deleteGarbage deletes the contents and uploads that have not changed since the sweep and were marked for longer than
+// age. It returns their number.
+func deleteGarbage(tx *Tx, all []garbage, age time.Duration) (deleted int) {
+	for _, g := range all {
+		key := g.key
 		mark := tx.row(tableUnreferenced, key)
 		if mark == nil || tx.Now().Sub(markTime(mark)) <= age {
 			continue // referenced since
@@ -333,12 +293,12 @@ func (s *sweep) delete(tx *Tx, keys []string, age time.Duration) (deleted int) {
 		switch {
 		case part && rec != nil && head.nonce == nonce: // the upload was completed
 			continue
-		case !part && (rec == nil || head.nonce != s.heads[digest].nonce): // uploaded again
+		case !part && (rec == nil || head.nonce != g.nonce): // uploaded again
 			continue
 		case !part:
 			tx.pending(tableContents, digest).rec = nil
 		}
-		for _, p := range s.parts[key] {
+		for _, p := range g.chunks {
 			tx.pending(tableChunks, p).rec = nil
 		}
 		tx.pending(tableUnreferenced, key).rec = nil

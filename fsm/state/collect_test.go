@@ -3,6 +3,7 @@ package state_test
 import (
 	"context"
 	"crypto/rand"
+	"errors"
 	"fmt"
 	"testing"
 	"time"
@@ -285,5 +286,62 @@ func TestStaleTransactionKeepsNothingDeleted(t *testing.T) {
 	})
 	if !k.has(digest) {
 		t.Error("a row refers to a content that does not exist")
+	}
+}
+
+// TestCollectionInSeveralSweeps has more contents than one sweep covers, so lists and their contents are in different sweeps.
+func TestCollectionInSeveralSweeps(t *testing.T) {
+	k := newContentStore(t)
+	var kept, lost []string
+	update(t, k.DB, func(tx *state.Tx) (err error) {
+		kept, lost = nil, nil
+		put := func(f func(*state.Tx, string, []byte) (string, error), text ...any) string {
+			digest, failure := f(tx, "acme", fmt.Append(nil, text...))
+			err = errors.Join(err, failure)
+			return digest
+		}
+		for i := range 30 {
+			direct, listed, unused := put(state.PutContent, "direct", i), put(state.PutContent, "listed", i), put(state.PutContent, "unused", i)
+			inner := put(state.PutList, listed)
+			outer := put(state.PutList, inner)
+			kept, lost = append(kept, direct, listed, inner, outer), append(lost, unused, put(state.PutList, unused))
+			err = errors.Join(err, state.Put(tx, &note{ID: fmt.Sprint(i), Org: "acme", Text: direct + outer}))
+		}
+		return err
+	})
+	collect := func(want state.Collected) {
+		t.Helper()
+		if got, err := state.CollectInSweepsForTest(t.Context(), k, k.Local(), keepFor, 16); err != nil || got != want {
+			t.Fatalf("%+v, %v, want %+v", got, err, want)
+		}
+		k.now = k.now.Add(keepFor + time.Hour)
+	}
+	if cost := k.Measure(func() { collect(state.Collected{Marked: len(lost)}) }); cost.Reads[(*note)(nil).Table()] < 30*90/16 {
+		t.Errorf("too few sweeps for 90 contents that are no lists: %+v", cost)
+	}
+	k.reference("late", lost[0])
+	collect(state.Collected{Deleted: len(lost) - 1})
+	for _, digest := range append(kept, lost[0]) {
+		if !k.has(digest) {
+			t.Fatal("a referenced content was deleted")
+		}
+	}
+	if want := 2 * (len(kept) + 1); k.rows() != want {
+		t.Errorf("%d rows are left, want %d and no mark", k.rows(), want)
+	}
+}
+
+func TestCollectionReadsEachRowOnceForAllOrganizations(t *testing.T) {
+	const organizations = 50
+	k := newContentStore(t)
+	for i := range organizations {
+		update(t, k.DB, func(tx *state.Tx) error {
+			org := fmt.Sprint("org", i)
+			digest, err := state.PutContent(tx, org, []byte("text"))
+			return errors.Join(err, state.Put(tx, &note{ID: org, Org: org, Text: digest}))
+		})
+	}
+	if cost := k.Measure(func() { k.collect() }); cost.Reads[(*note)(nil).Table()] != organizations || cost.Commits != 0 {
+		t.Errorf("%+v", cost)
 	}
 }

@@ -23,3 +23,6 @@ func (s *Store) WaitForFlushForTest() { s.waitForFlush() }
 
 // Buffered returns the approximate memory of the rows that wait to be written to disk, in bytes.
 func (s *Store) Buffered() int64 { return s.pub.Load().buffered }
+
+// CollectInSweepsForTest is CollectContents with a number of contents that one sweep covers at most.
+var CollectInSweepsForTest = collectContents
