@@ -212,8 +212,11 @@ func TestKeyRotation(t *testing.T) {
 			t.Errorf("node %d: the key file: %v, %v", i, st, err)
 		}
 	}
-	if rows, err := state.RowsToReseal(c.Node(joined).Local()); err != nil || len(rows) != 0 {
-		t.Errorf("%d rows are not sealed with the newest key, %v", len(rows), err)
+	if err := state.FindRowsToReseal(t.Context(), c.Node(joined).Local(), func(rows []state.RowName) error {
+		t.Errorf("%d rows are not sealed with the newest key", len(rows))
+		return nil
+	}); err != nil {
+		t.Error(err)
 	}
 	s, err := c.Node(joined).Status(t.Context())
 	if err != nil || s.Key.Active == "" || s.Key.Rotating || s.Key.Keys == 0 {

@@ -187,20 +187,26 @@ func (n *Node) sealOnce(ctx context.Context, lead *Lead) error {
 	if err != nil {
 		return err
 	}
-	rows, err := state.RowsToReseal(v)
-	if err != nil {
-		return fmt.Errorf("searching rows that are encrypted with an old key: %w", err)
-	}
-	if len(rows) == 0 {
-		return n.dropOldKeys(ctx, lead, v)
-	}
-	n.log.Info("encrypting rows with a new data key", "number", len(rows))
-	for done := 0; len(rows) > 0; rows = rows[done:] {
-		if err := lead.Update(ctx, func(tx *state.Tx) (err error) { done, err = state.Reseal(tx, rows); return err }); err != nil {
-			return fmt.Errorf("sealing rows: %w", err)
+	sealed := 0
+	err = state.FindRowsToReseal(ctx, v, func(rows []state.RowName) error {
+		if sealed == 0 {
+			n.log.Info("encrypting rows with a new data key")
 		}
+		sealed += len(rows)
+		for done := 0; len(rows) > 0; rows = rows[done:] {
+			if err := lead.Update(ctx, func(tx *state.Tx) (err error) { done, err = state.Reseal(tx, rows); return err }); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		return fmt.Errorf("encrypting rows with a new data key: %w", err)
 	}
-	return nil
+	if sealed > 0 {
+		return nil
+	}
+	return n.dropOldKeys(ctx, lead, v)
 }
 
 func (n *Node) dropOldKeys(ctx context.Context, lead *Lead, v *state.View) error {

@@ -1,8 +1,10 @@
 package state
 
 import (
+	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/seal"
@@ -26,27 +28,43 @@ func RotateDataKey(tx *Tx, domain string) error {
 // RowName identifies a row.
 type RowName struct{ Table, Key string }
 
-// RowsToReseal returns the rows of a view that are encrypted with an old key of their domain. It reads all rows.
-func RowsToReseal(v *View) ([]RowName, error) {
-	newest := map[string]string{}
-	for _, d := range AllDataKeys(v) {
-		newest[d.Domain] = d.newest().ID
-	}
-	var out []RowName
-	err := v.pub.each("", func(rec *record) error {
-		if !rec.sealed() {
-			return nil
-		}
+// resealBatch is the number of rows that FindRowsToReseal holds at once.
+const resealBatch = 1024
+
+// FindRowsToReseal calls f with the rows of a view that are encrypted with an old key of their domain, some at a time, until f returns
+// an error. It reads all rows but the contents of other domains, and pauses while other commits arrive.
+func FindRowsToReseal(ctx context.Context, v *View, f func([]RowName) error) error {
+	s, newest := newScan(v), map[string]string{}
+	var found []RowName
+	check := func(rec *record) error {
 		h, err := seal.ParseHead(rec.value)
 		if err != nil {
 			return fmt.Errorf("row %s %q: %w", rec.table, rec.key, err)
 		}
-		if id, ok := newest[h.Domain]; ok && id != h.KeyID { // a deleted domain has no keys
-			out = append(out, RowName{rec.table, rec.key})
+		if id, ok := newest[h.Domain]; ok && id != h.KeyID {
+			found = append(found, RowName{rec.table, strings.Clone(rec.key)})
+		}
+		if full := found; len(full) == resealBatch {
+			found = nil
+			return f(full)
 		}
 		return nil
-	})
-	return out, err
+	}
+	for _, d := range AllDataKeys(v) {
+		newest[d.Domain] = d.newest().ID
+		if len(d.Versions) == 1 {
+			continue
+		}
+		for _, table := range []string{tableContents, tableChunks} {
+			if err := s.rows(ctx, table+sep+d.Domain+domainSeparator, check); err != nil {
+				return err
+			}
+		}
+	}
+	if err := s.eachSealed(ctx, check); err != nil || len(found) == 0 {
+		return err
+	}
+	return f(found)
 }
 
 // maxReseal is the maximum size of the values in one commit of Reseal, in bytes.

@@ -240,13 +240,33 @@ func TestDataKeyRotation(t *testing.T) {
 	}
 }
 
-func stale(t *testing.T, v *state.View) []state.RowName {
+func stale(t *testing.T, v *state.View) (rows []state.RowName) {
 	t.Helper()
-	rows, err := state.RowsToReseal(v)
-	if err != nil {
+	if err := state.FindRowsToReseal(t.Context(), v, func(some []state.RowName) error { rows = append(rows, some...); return nil }); err != nil {
 		t.Fatal(err)
 	}
 	return rows
+}
+
+func TestRowsToResealComeInBatchesAndSkipOtherContents(t *testing.T) {
+	db, _, _ := sealing(t)
+	for batch := range 5 {
+		var notes []note
+		for i := range 500 {
+			notes = append(notes, note{ID: fmt.Sprint(batch, "-", i), Org: "acme"})
+		}
+		putNotes(t, db, notes...)
+	}
+	do(t, db, func(tx *state.Tx) error { _, err := state.PutContent(tx, "other", []byte("text")); return err })
+	do(t, db, func(tx *state.Tx) error { return state.RotateDataKey(tx, "acme") })
+	var sizes []int
+	var err error
+	cost := db.Measure(func() {
+		err = state.FindRowsToReseal(t.Context(), db.Local(), func(rows []state.RowName) error { sizes = append(sizes, len(rows)); return nil })
+	})
+	if fmt.Sprint(sizes) != "[1024 1024 452]" || err != nil || cost.Reads["_chunks"] != 0 {
+		t.Errorf("batches of %v, %v, %+v", sizes, err, cost)
+	}
 }
 
 // TestCommitWithOldKeyConflicts rotates a key before a commit that used the old one is verified.
