@@ -155,7 +155,7 @@ func TestAuditExport(t *testing.T) {
 		s.do("POST", orgSettings, fmt.Sprintf(`{"key": "k%d", "value": %q}`, i, strings.Repeat("v", 300)))
 	}
 	const log = "/organizations/acme/audit/"
-	if _, err := state.CompactLogs(t.Context(), s.db, s.db.Local(), func(string) state.LogRetention { return state.LogRetention{} }); err != nil {
+	if _, err := new(state.LogCompactor).Compact(t.Context(), s.db, s.db.Local(), func(string) state.LogRetention { return state.LogRetention{} }); err != nil {
 		t.Fatal(err)
 	}
 	whole := s.raw("GET", log+"_export", "")

@@ -270,7 +270,7 @@ func TestStoreOnDiskEqualsStoreInMemory(t *testing.T) {
 			must(t, w.disk.Restore(bytes.NewReader(w.memory.Save(t))))
 			runtime.GC()
 		case n < 17:
-			_, err := state.CompactLogs(t.Context(), w, w.disk.View(), func(string) state.LogRetention { return state.LogRetention{Bytes: 2000} })
+			_, err := new(state.LogCompactor).Compact(t.Context(), w, w.disk.View(), func(string) state.LogRetention { return state.LogRetention{Bytes: 2000} })
 			must(t, err)
 		}
 	}

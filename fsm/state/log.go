@@ -12,7 +12,7 @@ import (
 // A log is an append-only list of records under a name, such as the audit log of an organization. The state machine
 // appends the records in the order of the raft log, so writers of one log never conflict. The records are stored in
 // rows of the store's own: one open row that grows, and full chunks. A duty compresses chunks and deletes old ones
-// (CompactLogs).
+// (LogCompactor).
 const (
 	tableLog = "_log"
 	// logChunk is the size of a full chunk. It must never change, because all nodes must cut chunks alike.

@@ -81,7 +81,7 @@ func TestLogsKeepTheOrder(t *testing.T) {
 		t.Errorf("logs %q", got)
 	}
 	before := snapshotOf(t, db).Len()
-	done, err := state.CompactLogs(t.Context(), db, db.Local(), func(string) state.LogRetention { return state.LogRetention{} })
+	done, err := new(state.LogCompactor).Compact(t.Context(), db, db.Local(), func(string) state.LogRetention { return state.LogRetention{} })
 	if err != nil || done.CompressedChunks < 10 || done.DeletedChunks != 0 || done.DeletedLogs != 0 {
 		t.Fatalf("tidied %+v, %v", done, err)
 	}
@@ -134,7 +134,7 @@ func TestLogsDoNotDependOnBatches(t *testing.T) {
 		log := fmt.Sprint("l", r.IntN(3))
 		update(t, db, appendTo(log, fmt.Sprint(n, strings.Repeat("z", r.IntN(2000)))))
 		if n == 200 { // delete one log, which later records create again
-			if _, err := state.CompactLogs(t.Context(), db, db.Local(), func(log string) state.LogRetention { return state.LogRetention{Delete: log == "l1"} }); err != nil {
+			if _, err := new(state.LogCompactor).Compact(t.Context(), db, db.Local(), func(log string) state.LogRetention { return state.LogRetention{Delete: log == "l1"} }); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -185,7 +185,7 @@ func TestLogRetention(t *testing.T) {
 	}
 	tidy := func(k state.LogRetention) state.CompactedLogs {
 		t.Helper()
-		done, err := state.CompactLogs(t.Context(), db, db.Local(), func(string) state.LogRetention { return k })
+		done, err := new(state.LogCompactor).Compact(t.Context(), db, db.Local(), func(string) state.LogRetention { return k })
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -240,7 +240,7 @@ func TestLogDeletionIncludesConcurrentRecord(t *testing.T) {
 			}
 		}
 	})
-	if _, err := state.CompactLogs(t.Context(), db, db.Local(), func(string) state.LogRetention { return state.LogRetention{Delete: true} }); err != nil {
+	if _, err := new(state.LogCompactor).Compact(t.Context(), db, db.Local(), func(string) state.LogRetention { return state.LogRetention{Delete: true} }); err != nil {
 		t.Fatal(err)
 	}
 	if once {
@@ -286,7 +286,7 @@ func TestInvalidLogRecordsAreRefused(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	update(t, db, appendTo("l", "x"))
-	if _, err := state.CompactLogs(ctx, cancelled{ctx}, db.Local(), func(string) state.LogRetention { return state.LogRetention{Delete: true} }); !errors.Is(err, context.Canceled) {
+	if _, err := new(state.LogCompactor).Compact(ctx, cancelled{ctx}, db.Local(), func(string) state.LogRetention { return state.LogRetention{Delete: true} }); !errors.Is(err, context.Canceled) {
 		t.Errorf("a store that fails: %v", err)
 	}
 }
@@ -321,5 +321,43 @@ func TestIncompressibleLogs(t *testing.T) {
 	}
 	if got := readLog(db.Local(), "l", state.LogRange{}); !slices.Equal(got, want) {
 		t.Errorf("%d records are other ones afterwards", len(got))
+	}
+}
+
+func TestLongLogIsReadOnlyWhereNeeded(t *testing.T) {
+	db, now := newDB(t), time.Now()
+	db.SetClock(func() time.Time { return now })
+	write := func(records int) {
+		for range records {
+			update(t, db, appendTo("l", strings.Repeat("x", state.MaxLogRecord))) // each fills a chunk
+		}
+	}
+	var compactor state.LogCompactor
+	compact := func(k state.LogRetention) (done state.CompactedLogs, rows int) {
+		cost := db.Measure(func() {
+			var err error
+			if done, err = compactor.Compact(t.Context(), db, db.Local(), func(string) state.LogRetention { return k }); err != nil {
+				t.Fatal(err)
+			}
+		})
+		return done, cost.Reads["_log"]
+	}
+	keep := state.LogRetention{Bytes: 8 << 20, Age: time.Hour}
+	write(100)
+	compact(keep)
+	if _, rows := compact(keep); rows != 0 {
+		t.Errorf("the compaction of an unchanged log read %d rows", rows)
+	}
+	write(1)
+	if _, rows := compact(keep); rows > 10 {
+		t.Errorf("the compaction after one record read %d rows", rows)
+	}
+	var page []string
+	if cost := db.Measure(func() { page = readLog(db.Local(), "l", state.LogRange{From: 50, Before: 53}) }); len(page) != 3 || cost.Reads["_log"] > 5 {
+		t.Errorf("a page of %d records: %+v", len(page), cost)
+	}
+	now = now.Add(2 * time.Hour)
+	if done, _ := compact(keep); done.DeletedChunks != 100 {
+		t.Errorf("after the age of an unchanged log: %+v", done)
 	}
 }

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// LogRetention says how much of a log to keep. CompactLogs deletes the oldest chunks beyond any limit, but keeps the
+// LogRetention says how much of a log to keep. A LogCompactor deletes the oldest chunks beyond any limit, but keeps the
 // open row. Zero fields set no limit.
 type LogRetention struct {
 	Bytes  int           // total size of the chunks as they are stored
@@ -17,7 +17,7 @@ type LogRetention struct {
 	Author func(record []byte) Author
 }
 
-// CompactedLogs is the result of CompactLogs.
+// CompactedLogs is the result of LogCompactor.Compact.
 type CompactedLogs struct {
 	CompressedChunks int
 	DeletedChunks    int // or rewritten with fewer records
@@ -43,38 +43,96 @@ func CompressLogs(ctx context.Context, u Updater, v *View) (compressed int, err 
 	return compressed, nil
 }
 
-// CompactLogs compresses chunks and deletes those beyond the retention that keep returns for each log, in commits of
+// LogCompactor compresses logs and applies their retention. It reads the chunks of a log again only when the log may have reached a
+// limit. The zero value is ready. It is for one term of leadership, and not safe for concurrent use.
+type LogCompactor struct {
+	at    Position
+	sizes map[string]logSize
+}
+
+// logSize describes the chunks of a log that was within its limits.
+type logSize struct {
+	chunks, bytes int
+	oldest        time.Time // the earliest end of a chunk
+}
+
+// within reports whether a log is certain to be within a retention.
+func (s logSize) within(k LogRetention, now time.Time) bool {
+	return !k.Delete && (k.Bytes == 0 || s.bytes <= k.Bytes) && (k.Age == 0 || s.chunks == 0 || now.Sub(s.oldest) <= k.Age)
+}
+
+// Compact compresses chunks and deletes those beyond the retention that keep returns for each log, in commits of
 // limited size. After an error, the next call continues.
-func CompactLogs(ctx context.Context, u Updater, v *View, keep func(log string) LogRetention) (CompactedLogs, error) {
+func (c *LogCompactor) Compact(ctx context.Context, u Updater, v *View, keep func(log string) LogRetention) (CompactedLogs, error) {
 	var out CompactedLogs
 	n, err := CompressLogs(ctx, u, v)
 	if out.CompressedChunks = n; err != nil {
 		return out, err
 	}
+	changed, known := v.DifferenceFrom(c.at), c.sizes
+	c.at, c.sizes = v.Position(), map[string]logSize{}
 	for _, log := range v.keys(tableLog, openRange) {
 		k := keep(log)
-		drop := expiredChunks(v, log, k)
-		for keys := range slices.Chunk(drop, 4*maxChunks) {
-			if err := u.Update(ctx, func(tx *Tx) error { return deleteLogRows(tx, keys) }); err != nil {
-				return out, fmt.Errorf("delete old records of log %q: %w", log, err)
-			}
+		size, ok := known[log]
+		if ok && changed.Affects(Dependencies{changeKeyOf(changeMembers, tableLog, chunkRange+log)}) {
+			added := len(v.keys(tableLog, chunkRange+log)) - size.chunks
+			ok = size.chunks > 0 && added >= 0
+			size.chunks, size.bytes = size.chunks+added, size.bytes+added*2*logChunk
 		}
-		out.DeletedChunks += len(drop)
-		if k.Author != nil && k.Bytes > 0 {
-			n, err := trimLog(ctx, u, v, v.keys(tableLog, chunkRange+log)[len(drop):], k)
-			if out.DeletedChunks += n; err != nil {
-				return out, fmt.Errorf("trim log %q: %w", log, err)
-			}
+		if !k.Delete && (!ok || !size.within(k, v.Now())) {
+			size = measureLog(v, log)
 		}
-		if !k.Delete {
-			continue
+		if size.within(k, v.Now()) {
+			c.sizes[log] = size
+		} else if err := applyRetention(ctx, u, v, log, k, &out); err != nil {
+			return out, err
 		}
-		if err := u.Update(ctx, func(tx *Tx) error { return deleteLogRows(tx, []string{log}) }); err != nil {
-			return out, fmt.Errorf("delete log %q: %w", log, err)
-		}
-		out.DeletedLogs++
 	}
 	return out, nil
+}
+
+func measureLog(v *View, log string) (s logSize) {
+	for _, key := range v.keys(tableLog, chunkRange+log) {
+		rec := v.row(tableLog, key)
+		if to := mustChunkHead(rec).to; s.chunks == 0 || to.Before(s.oldest) {
+			s.oldest = to
+		}
+		s.chunks, s.bytes = s.chunks+1, s.bytes+len(rec.value)
+	}
+	return s
+}
+
+func mustChunkHead(rec *record) *chunk {
+	c, err := decodeChunkHead(rec.value)
+	if err != nil {
+		panic(corrupt{fmt.Errorf("row %q of a log: %w", rec.key, err)})
+	}
+	return c
+}
+
+// applyRetention deletes what a log has beyond its retention, and counts it in out.
+func applyRetention(ctx context.Context, u Updater, v *View, log string, k LogRetention, out *CompactedLogs) error {
+	drop := expiredChunks(v, log, k)
+	for keys := range slices.Chunk(drop, 4*maxChunks) {
+		if err := u.Update(ctx, func(tx *Tx) error { return deleteLogRows(tx, keys) }); err != nil {
+			return fmt.Errorf("delete old records of log %q: %w", log, err)
+		}
+	}
+	out.DeletedChunks += len(drop)
+	if k.Author != nil && k.Bytes > 0 {
+		n, err := trimLog(ctx, u, v, v.keys(tableLog, chunkRange+log)[len(drop):], k)
+		if out.DeletedChunks += n; err != nil {
+			return fmt.Errorf("trim log %q: %w", log, err)
+		}
+	}
+	if !k.Delete {
+		return nil
+	}
+	if err := u.Update(ctx, func(tx *Tx) error { return deleteLogRows(tx, []string{log}) }); err != nil {
+		return fmt.Errorf("delete log %q: %w", log, err)
+	}
+	out.DeletedLogs++
+	return nil
 }
 
 // compressChunks compresses as many chunks as fit into one commit, but at least one. It returns how many keys are done
@@ -120,11 +178,7 @@ func expiredChunks(v *View, log string, k LogRetention) []string {
 			continue
 		}
 		bytes += len(rec.value)
-		c, err := decodeChunkHead(rec.value)
-		if err != nil {
-			panic(corrupt{fmt.Errorf("row %q of a log: %w", key, err)})
-		}
-		if k.Bytes > 0 && k.Author == nil && bytes > k.Bytes || k.Age > 0 && v.Now().Sub(c.to) > k.Age {
+		if k.Bytes > 0 && k.Author == nil && bytes > k.Bytes || k.Age > 0 && v.Now().Sub(mustChunkHead(rec).to) > k.Age {
 			return keys[:i+1]
 		}
 	}

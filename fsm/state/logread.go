@@ -49,7 +49,7 @@ func LogEnd(r Reader, log string) uint64 {
 // ReadLog calls each with the selected records of a log, oldest first, until each returns false.
 func ReadLog(r Reader, log string, g LogRange, each func(LogRecord) bool) {
 	open := r.row(tableLog, log)
-	for _, key := range r.keys(tableLog, chunkRange+log) {
+	for _, key := range chunksIn(r, log, g) {
 		if rec := r.row(tableLog, key); rec != nil && !readChunk(r, rec, g, each) {
 			return
 		}
@@ -61,7 +61,7 @@ func ReadLog(r Reader, log string, g LogRange, each func(LogRecord) bool) {
 
 // ReadLogBack is ReadLog with the newest record first.
 func ReadLogBack(r Reader, log string, g LogRange, each func(LogRecord) bool) {
-	keys := append(r.keys(tableLog, chunkRange+log), log)
+	keys := append(chunksIn(r, log, g), log)
 	for _, key := range slices.Backward(keys) {
 		rec := r.row(tableLog, key)
 		if rec == nil {
@@ -75,6 +75,17 @@ func ReadLogBack(r Reader, log string, g LogRange, each func(LogRecord) bool) {
 			}
 		}
 	}
+}
+
+// chunksIn returns the keys of the chunks that may have records with the numbers of a range.
+func chunksIn(r Reader, log string, g LogRange) []string {
+	keys := r.keys(tableLog, chunkRange+log)
+	end, _ := slices.BinarySearch(keys, chunkKey(log, g.before()))
+	first, exact := slices.BinarySearch(keys[:end], chunkKey(log, g.From))
+	if !exact {
+		first = max(first-1, 0)
+	}
+	return keys[first:end]
 }
 
 // readChunk calls each with the selected records of one row. It returns false if each did.

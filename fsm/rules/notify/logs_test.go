@@ -33,7 +33,7 @@ func TestFloodOfOneActorDisplacesNoRecordsOfOthers(t *testing.T) {
 			})
 			_, err := state.CompressLogs(t.Context(), w.DB, w.DB.Local())
 			w.Must(err)
-			w.Must(rulestest.Err(state.CompactLogs(t.Context(), w.DB, w.DB.Local(), keep.RetentionOf(w.DB.Local()))))
+			w.Must(rulestest.Err(new(state.LogCompactor).Compact(t.Context(), w.DB, w.DB.Local(), keep.RetentionOf(w.DB.Local()))))
 		}
 		ann, others := 0, 0
 		state.ReadLog(w.DB.Local(), model.AuditSite, state.LogRange{}, func(l state.LogRecord) bool {

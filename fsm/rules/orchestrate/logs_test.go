@@ -48,7 +48,7 @@ func TestLogsOfADeletedOrganization(t *testing.T) {
 	kept := notify.LogLimits{AuditBytes: 1 << 20, AuditAge: 100 * time.Hour}
 	tidy := func() []string {
 		t.Helper()
-		if _, err := state.CompactLogs(t.Context(), db, db.Local(), kept.RetentionOf(db.Local())); err != nil {
+		if _, err := new(state.LogCompactor).Compact(t.Context(), db, db.Local(), kept.RetentionOf(db.Local())); err != nil {
 			t.Fatal(err)
 		}
 		return state.Logs(db.Local())

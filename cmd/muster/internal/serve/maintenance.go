@@ -89,20 +89,21 @@ const (
 // compactLogs compresses logs and deletes records beyond their retention.
 func (d *duties) compactLogs(ctx context.Context, lead *cluster.Lead) error {
 	kept := notify.LogLimits{AuditBytes: d.cfg.AuditMiB << 20, AuditAge: d.cfg.AuditAge}
+	var compactor state.LogCompactor
 	for {
+		if err := waitForChunks(ctx, lead); err != nil || ctx.Err() != nil {
+			return err
+		}
 		view, err := lead.View(ctx)
 		if err != nil {
 			return err
 		}
-		done, err := state.CompactLogs(ctx, lead, view, kept.RetentionOf(view))
+		done, err := compactor.Compact(ctx, lead, view, kept.RetentionOf(view))
 		if err != nil {
 			return err
 		}
 		if done.DeletedChunks+done.DeletedLogs > 0 {
 			d.log.Info("dropped old records of logs", "chunks", done.DeletedChunks, "logs", done.DeletedLogs)
-		}
-		if err := waitForChunks(ctx, lead); err != nil || ctx.Err() != nil {
-			return err
 		}
 	}
 }
