@@ -5,8 +5,11 @@ import (
 	"context"
 	"encoding/json"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/notify"
@@ -153,9 +156,12 @@ const (
 	recordStale  = 2 * time.Second
 )
 
+// recordCommits is how many commits record at once that the secrets of many organizations were read.
+const recordCommits = 8
+
 // auditSecretRead records that the caller reads the secrets of an object, at most once a minute. Error: Unavailable.
 func (c *call) auditSecretRead(object string) error {
-	key := strings.Join([]string{c.caller.name, addressText(c), c.route.Name, object, strings.Join(c.secretsOf, " ")}, "\x00")
+	key := strings.Join([]string{c.caller.name, addressText(c), c.route.Name, object, state.Digest([]byte(strings.Join(c.secretsOf, " ")))}, "\x00")
 	if c.srv.secrets.has(key) {
 		return nil
 	}
@@ -174,15 +180,22 @@ func (c *call) auditSecretRead(object string) error {
 	}
 	rec := c.record(c.at, object)
 	rec.Message = "read secrets of " + trimOrganization(object)
-	err := c.srv.cfg.Store.Update(ctx, func(tx *state.Tx) error {
-		tx.SetActor(c.caller.name)
-		for _, orgID := range logs {
-			if err := notify.AuditRead(tx, orgID, rec); err != nil {
-				return err
-			}
-		}
-		return nil
-	})
+	var commits errgroup.Group
+	commits.SetLimit(recordCommits)
+	for some := range slices.Chunk(logs, notify.ReadsPerCommit(rec)) {
+		commits.Go(func() error {
+			return c.srv.cfg.Store.Update(ctx, func(tx *state.Tx) error {
+				tx.SetActor(c.caller.name)
+				for _, orgID := range some {
+					if err := notify.AuditRead(tx, orgID, rec); err != nil {
+						return err
+					}
+				}
+				return nil
+			})
+		})
+	}
+	err := commits.Wait()
 	if err != nil {
 		return &model.Error{Code: model.Unavailable, Err: err, Messages: []string{
 			"this holds secrets, and that you read them cannot be recorded now: try again once the cluster has a leader"}}

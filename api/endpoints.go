@@ -156,7 +156,7 @@ func (c *call) organization(r state.Reader, row *model.OrganizationRow) model.Or
 
 func listOrganizations(c *call, r state.Reader, _ scope) (any, error) {
 	docs := []model.Organization{}
-	for _, row := range lookup.Organizations(r) {
+	for _, row := range c.caller.organizations(r) {
 		if c.caller.grantsOf(r, row.ID).role("", "").May(auth.SeeName) {
 			c.showsSecret = false
 			docs = append(docs, c.organization(r, row))

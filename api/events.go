@@ -71,17 +71,17 @@ type eventReader struct {
 	at    eventCursor
 	most  int
 	began time.Time
-	first *state.View
+	first time.Time // of the first view, which is not kept: it would keep deleted rows
 }
 
 // now returns this node's state at the leader's time, which advances with this node's clock.
 func (f *eventReader) now() *state.View {
-	return f.c.srv.cfg.Store.Local().WithTime(f.first.Now().Add(time.Since(f.began)))
+	return f.c.srv.cfg.Store.Local().WithTime(f.first.Add(time.Since(f.began)))
 }
 
 // listEvents answers a list of events, or a stream if the client accepts one.
 func listEvents(c *call, view *state.View, _ scope) (any, error) {
-	f := &eventReader{c: c, most: defaultEvents, began: time.Now(), first: view}
+	f := &eventReader{c: c, most: defaultEvents, began: time.Now(), first: view.Now()}
 	if text := c.query.Get("limit"); text != "" {
 		var err error
 		if f.most, err = strconv.Atoi(text); err != nil || f.most < 1 || f.most > maxEvents {

@@ -15,7 +15,7 @@ import (
 // It leaves out what is hidden from the caller, and suspended organizations.
 func (c caller) rights(r state.Reader) []spec.Right {
 	all := []spec.Right{}
-	for _, org := range lookup.Organizations(r) {
+	for _, org := range c.organizations(r) {
 		g := c.grantsOf(r, org.ID)
 		role := g.role("", "")
 		if !role.May(auth.SeeName) || org.Suspended != nil {

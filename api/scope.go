@@ -27,6 +27,24 @@ type grants struct {
 	any    bool                // the caller may see something in the organization
 }
 
+// organizations returns the organizations in which the caller has a group, by name.
+func (c caller) organizations(r state.Reader) (all []*model.OrganizationRow) {
+	ids := map[string]bool{}
+	if c.key != nil {
+		ids[c.key.OrgID] = true
+	} else {
+		for _, m := range account.Memberships(r, c.user.ID) {
+			ids[m.Owner.OrgID] = true
+		}
+	}
+	for id := range ids {
+		if o, err := lookup.OrganizationByID(r, id); err == nil && o.Importing == nil {
+			all = append(all, o)
+		}
+	}
+	return lookup.SortedByName(all, func(o *model.OrganizationRow) string { return o.Name })
+}
+
 // grantsOf returns the caller's groups in an organization.
 func (c caller) grantsOf(r state.Reader, orgID string) grants {
 	g := grants{orgID: orgID, groups: map[string][]string{}, inEnv: map[string]bool{}, hosts: map[string]string{}}
@@ -36,10 +54,7 @@ func (c caller) grantsOf(r state.Reader, orgID string) grants {
 		}
 		return g
 	}
-	for _, m := range account.Memberships(r, c.user.ID) {
-		if m.Owner.OrgID != orgID {
-			continue
-		}
+	for _, m := range account.MembershipsIn(r, c.user.ID, orgID) {
 		g.groups[m.Owner.ID] = append(g.groups[m.Owner.ID], m.Group)
 		if m.Owner.Level == model.LevelHost {
 			if host, err := lookup.ByID[model.HostRow](r, orgID, m.Owner.ID); err == nil {

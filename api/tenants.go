@@ -73,7 +73,7 @@ func isSuspended(err error) bool { return errors.As(err, new(suspendedError)) }
 
 // suspensions returns the suspended organizations in which the caller is a member.
 func (c caller) suspensions(r state.Reader) (all []model.SuspendedOrganization) {
-	for _, o := range lookup.Organizations(r) {
+	for _, o := range c.organizations(r) {
 		if o.Suspended != nil && c.grantsOf(r, o.ID).role("", "").May(auth.SeeName) {
 			all = append(all, model.SuspendedOrganization{Organization: o.Name, Suspension: *o.Suspended})
 		}

@@ -138,6 +138,26 @@ func Memberships(r state.Reader, userID string) []Membership {
 	return out
 }
 
+// MembershipsIn lists the groups that a user is in, at all levels of one organization. It reads the groups of the user or those of the
+// organization, whichever are fewer.
+func MembershipsIn(r state.Reader, userID, orgID string) (out []Membership) {
+	view, rng := state.Committed(r).Watched(nil), model.GroupsOfUser(userID)
+	for n := fewGroups; state.Exceeds[model.GroupRow](view, rng, n); n *= 4 {
+		if !state.Exceeds[model.GroupRow](view, model.GroupsOfOrganization(orgID), n) {
+			rng = model.GroupsOfOrganization(orgID)
+		}
+	}
+	for _, g := range state.List[model.GroupRow](r, rng) {
+		if g.Owner.OrgID == orgID && slices.Contains(g.Users, userID) {
+			out = append(out, Membership{g.Owner, g.Name})
+		}
+	}
+	return out
+}
+
+// fewGroups is the number of groups up to which MembershipsIn always reads those of the user.
+const fewGroups = 8
+
 // Groups lists the fixed groups of an owner. Application keys are members at the level of the organization.
 func Groups(r state.Reader, o model.Owner) []model.Group {
 	out := []model.Group{}

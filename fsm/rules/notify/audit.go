@@ -120,6 +120,12 @@ func AuditRead(tx *state.Tx, orgID string, rec model.AuditRecord) error {
 	return appendAudit(tx, orgID, rec)
 }
 
+// ReadsPerCommit returns for how many organizations AuditRead can append a record in one commit.
+func ReadsPerCommit(rec model.AuditRecord) int {
+	const overhead = 128 // the name of the log, and the mark of a read
+	return state.MaxCommit / (len(rec.Encode(auditBytes)) + overhead)
+}
+
 func appendAudit(tx *state.Tx, orgID string, rec model.AuditRecord) error {
 	log := model.AuditSite
 	if orgID != "" {
