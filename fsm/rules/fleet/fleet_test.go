@@ -167,9 +167,16 @@ func TestHistoryHasEveryQuarterOfAWeek(t *testing.T) {
 	if points := after(30 * time.Minute); len(points) != 4 || points[1].States[model.StatusDrifted] != 1 || points[2].States[model.StatusInSync] != 3 {
 		t.Errorf("after half an hour: %v", points)
 	}
-	points := after(8 * 24 * time.Hour)
-	if rows := state.Keys[model.HostCountsRow](db.Local(), model.ObjectsOf(orgID)); len(points) != 7*24*4+1 || len(rows) != 1 {
-		t.Errorf("after eight days: %d points from %d rows", len(points), len(rows))
+	if points := after(8 * 24 * time.Hour); len(points) != 7*24*4+1 {
+		t.Errorf("after eight days: %d points", len(points))
+	}
+	must(t, db.Update(t.Context(), func(tx *state.Tx) error {
+		_, err := orchestrate.CreateEnvironment(tx, orgID, model.Environment{Name: "Empty"})
+		return err
+	}))
+	after(15 * time.Minute)
+	if rows := state.Keys[model.HostCountsRow](db.Local(), model.ObjectsOf(orgID)); len(rows) != 1 {
+		t.Errorf("%d samples are left after the next write", len(rows))
 	}
 }
 

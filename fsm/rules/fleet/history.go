@@ -32,8 +32,9 @@ func (f *Fleet) counts() *model.HostCountsRow {
 	return row
 }
 
-// putSample stores a sample unless it equals the last one, and deletes those that the history no longer needs.
-func putSample(tx *state.Tx, sample *model.HostCountsRow) error {
+// putSample stores a sample unless it equals the last one, and deletes those that the history no longer needs. It reports whether
+// the last sample then has these numbers.
+func putSample(tx *state.Tx, sample *model.HostCountsRow) (bool, error) {
 	rows := state.List[model.HostCountsRow](tx, model.ObjectsOf(sample.OrgID))
 	last := &model.HostCountsRow{}
 	for i, row := range rows {
@@ -44,9 +45,9 @@ func putSample(tx *state.Tx, sample *model.HostCountsRow) error {
 	}
 	same := maps.Equal(last.Total, sample.Total) && maps.EqualFunc(last.Environments, sample.Environments, maps.Equal)
 	if same || !sample.Time.After(last.Time) {
-		return nil
+		return same, nil
 	}
-	return state.Put(tx, sample)
+	return true, state.Put(tx, sample)
 }
 
 // History returns the numbers of hosts by status for each quarter of an hour since a time, and then the present ones. Callers from whom

@@ -51,7 +51,7 @@ func (x *Index) Get(r state.Reader, orgID string) *Fleet {
 	view := state.Committed(r)
 	view.WatchEvents(orgID)
 	f := &Fleet{view: view.Watched(nil), orgID: orgID}
-	c := x.cacheOf(orgID, f.view)
+	c := x.cacheOf(orgID)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if f.snapshot = c.newest; f.at != view.Position() {
@@ -72,40 +72,84 @@ const (
 	warmEvery = 5 * time.Second
 )
 
-// KeepWarm refreshes the large organizations until ctx ends, so that no request finds an empty or very old cache. local returns the
-// state of this node.
+// KeepWarm refreshes the large organizations until ctx ends, so that no request finds an empty or very old cache. It also deletes the
+// caches of deleted organizations. local returns the state of this node.
 func (x *Index) KeepWarm(ctx context.Context, local func() *state.View) {
+	var events state.EventCursor
+	large := map[string]bool{}
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-time.After(warmEvery):
 		}
+		// A node that has not got its keys yet cannot read rows. Requests report that.
 		view := local()
-		for _, orgID := range state.Keys[model.OrganizationRow](view, model.AllOrganizations) {
-			if ctx.Err() == nil && state.Exceeds[model.HostRow](view, model.HostsOfOrganization(orgID), warmFrom) {
-				// A node that has not got its keys yet cannot read rows. Requests report that.
-				_ = state.DryRun(view, "").Try(func(tx *state.Tx) error {
+		if state.DryRun(view, "").Try(func(*state.Tx) error { x.findLarge(view, &events, large); return nil }) != nil {
+			events = state.EventCursor{}
+		}
+		for orgID := range large {
+			_ = state.DryRun(view, "").Try(func(tx *state.Tx) error {
+				if ctx.Err() == nil {
 					x.Get(tx, orgID)
-					return nil
-				})
-			}
+				}
+				return nil
+			})
 		}
 	}
 }
 
-// cacheOf returns the cache of an organization. Before it adds one, it drops those of deleted organizations.
-func (x *Index) cacheOf(orgID string, r state.Reader) *cache {
+// findLarge updates the set of large organizations, and deletes the caches of deleted ones.
+func (x *Index) findLarge(view *state.View, events *state.EventCursor, large map[string]bool) {
+	changed, known := lookup.ResizedOrganizations(view, events)
+	if !known {
+		x.mu.Lock()
+		changed = slices.AppendSeq(changed, maps.Keys(x.orgs))
+		x.mu.Unlock()
+	}
+	for _, orgID := range changed {
+		if delete(large, orgID); !lookup.OrgKept(view, orgID) {
+			x.mu.Lock()
+			delete(x.orgs, orgID)
+			x.mu.Unlock()
+		} else if state.Exceeds[model.HostRow](view, model.HostsOfOrganization(orgID), warmFrom) {
+			large[orgID] = true
+		}
+	}
+}
+
+// cacheOf returns the cache of an organization.
+func (x *Index) cacheOf(orgID string) *cache {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if x.orgs == nil {
 		x.orgs = map[string]*cache{}
 	}
 	if x.orgs[orgID] == nil {
-		maps.DeleteFunc(x.orgs, func(id string, _ *cache) bool { return !lookup.OrgKept(r, id) })
 		x.orgs[orgID] = &cache{names: map[profile]*names{}}
 	}
 	return x.orgs[orgID]
+}
+
+// haltsIn returns a function that says whether the rollout with a key is halted. Thousands of hosts wait for a rollout, and each wave
+// writes it. They depend only on this.
+func haltsIn(view *state.View) func(key string) model.RolloutState {
+	return memoize(func(key string) model.RolloutState {
+		if rollout, ok := state.Get[model.RolloutRow](view, key); ok {
+			return rollout.HaltIn(view.Epoch())
+		}
+		return ""
+	})
+}
+
+// outdated reports whether the rows of a host must be read again.
+func (h *Host) outdated(changed *state.Difference, halt func(string) model.RolloutState) bool {
+	return changed.Affects(h.dependencies) || h.rollout != "" && h.halt != halt(h.rollout)
+}
+
+// outdated reports whether a refresh could change the snapshot.
+func (s *snapshot) outdated(changed *state.Difference, halt func(string) model.RolloutState) bool {
+	return changed.Affects(s.members) || changed.Affects(s.shared) || slices.ContainsFunc(s.hosts, func(h *Host) bool { return h.outdated(changed, halt) })
 }
 
 // refresh replaces the snapshot by that of the view.
@@ -123,13 +167,7 @@ func (f *Fleet) refresh(known map[profile]*names) {
 		f.shared = nil
 	}
 	s := newSummarizer(view, view.Watched(shared), f.orgID, known)
-	// Thousands of hosts wait for a rollout, and each wave writes it. They depend only on whether it is halted.
-	halt := memoize(func(key string) model.RolloutState {
-		if rollout, ok := state.Get[model.RolloutRow](view, key); ok {
-			return rollout.HaltIn(view.Epoch())
-		}
-		return ""
-	})
+	halt := haltsIn(view)
 	f.hosts = make([]*Host, 0, len(f.ids))
 	for _, id := range f.ids {
 		for len(old) > 0 && old[0].Summary.UUID != id && old[0].Summary.UUID < id {
@@ -137,7 +175,7 @@ func (f *Fleet) refresh(known map[profile]*names) {
 		}
 		var h *Host
 		switch {
-		case len(old) == 0 || old[0].Summary.UUID != id || changed.Affects(old[0].dependencies) || old[0].rollout != "" && old[0].halt != halt(old[0].rollout):
+		case len(old) == 0 || old[0].Summary.UUID != id || old[0].outdated(changed, halt):
 			rec := readRecord(ownView, id)
 			own.IgnoreEdits((*model.RolloutRow)(nil).Table(), rec.rollout)
 			rec.dependencies, rec.halt = own.Take(), halt(rec.rollout)

@@ -3,7 +3,6 @@ package fleet
 import (
 	"context"
 	"fmt"
-	"math"
 	"sync"
 	"time"
 
@@ -18,7 +17,7 @@ const (
 	restFactor    = 4                     // the pause of an organization after a report, in multiples of the time that it computed
 	maxRest       = time.Second
 	reportsAtOnce = 16               // organizations
-	sweepEvery    = 15 * time.Second // all organizations are checked, for changes that caused no event
+	sweepEvery    = 15 * time.Second // the dependencies of all summaries are checked, for changes that caused no event
 	reportBytes   = 160 << 10        // of one commit
 	rowBytes      = 512              // of a report in a commit, without its note
 )
@@ -35,8 +34,9 @@ type Store interface {
 type Reporter struct {
 	store   Store
 	index   *Index
-	seen    state.Version        // of the last event
-	swept   time.Time            // when all organizations were last checked
+	events  state.EventCursor
+	swept   time.Time            // when the last sweep was
+	sweptAt state.Position       // of its view
 	orgs    map[string]*progress // by id
 	active  map[string]*progress // those that are pending or running
 	slots   chan struct{}
@@ -47,6 +47,8 @@ type Reporter struct {
 type progress struct {
 	pending   bool // it must be checked
 	sampleDue bool
+	sampled   bool         // the last sample has the numbers of the last report
+	last      snapshot     // of the last report
 	rested    time.Time    // it is not checked before
 	hosts     []*Host      // sorted by id: those that need no report while the index returns them
 	result    chan outcome // of the running report; nil without one
@@ -54,10 +56,12 @@ type progress struct {
 
 // outcome is the result of one report of an organization.
 type outcome struct {
-	hosts  []*Host
-	more   bool // another report is needed even without a new event
-	rested time.Time
-	err    error
+	last    snapshot
+	hosts   []*Host
+	sampled bool
+	more    bool // another report is needed even without a new event
+	rested  time.Time
+	err     error
 }
 
 // NewReporter returns a Reporter for one term of leadership.
@@ -139,6 +143,7 @@ func (r *Reporter) collect() error {
 				return fmt.Errorf("report the hosts of organization %s: %w", orgID, o.err)
 			}
 			p.result, p.hosts, p.rested, p.pending = nil, o.hosts, o.rested, p.pending || o.more
+			p.last, p.sampled = o.last, o.sampled
 			if !p.pending {
 				delete(r.active, orgID)
 			}
@@ -158,14 +163,14 @@ func (r *Reporter) report(ctx context.Context, view *state.View, orgID string, r
 	rows, done, left := unreported(f, reported)
 	// The progress of deferred plans changes summaries without events.
 	planning := len(state.Keys[model.DeferredPlan](view, model.DeferredPlansOf(orgID))) > 0
-	o = outcome{hosts: done, more: left || planning, rested: time.Now().Add(min(restFactor*time.Since(began), maxRest))}
+	o = outcome{last: f.snapshot, hosts: done, more: left || planning, rested: time.Now().Add(min(restFactor*time.Since(began), maxRest))}
 	if len(rows) > 0 {
 		err = r.store.Update(ctx, func(tx *state.Tx) error { return putReports(tx, rows) })
 	}
 	if sampleDue && err == nil {
 		sample := f.counts()
 		sample.Time = view.Now().Truncate(sampleEvery)
-		err = r.store.Update(ctx, func(tx *state.Tx) error { return putSample(tx, sample) })
+		err = r.store.Update(ctx, func(tx *state.Tx) (err error) { o.sampled, err = putSample(tx, sample); return err })
 	}
 	return o, err
 }
@@ -180,25 +185,33 @@ func (r *Reporter) markPending(orgID string, sampleDue bool) {
 	r.orgs[orgID], r.active[orgID] = p, p
 }
 
-// findPending notes the organizations that have had events since the last step.
+// findPending notes the organizations that have had events since the last step. From time to time it also notes those that have
+// changed without an event, and those that need a sample. The others cause no work.
 func (r *Reporter) findPending(view *state.View) {
 	sampleDue := view.Now().Truncate(sampleEvery).After(r.swept)
-	all := sampleDue
-	_, _, err := state.Events(view, r.seen, math.MaxInt, func(e *state.Event) bool {
+	sweep := sampleDue || view.Now().Sub(r.swept) >= sweepEvery
+	known := r.events.Advance(view, func(e *state.Event) {
 		if e.Org == "" { // such as the loss of the message bus
-			all = true
+			sweep = true
 		} else if e.Kind != model.EventHostState {
 			r.markPending(e.Org, false)
 		}
-		return false
 	})
-	r.seen = state.EventsEnd(view)
-	if all || err != nil || view.Now().Sub(r.swept) >= sweepEvery {
-		r.swept = view.Now()
-		for _, org := range lookup.Organizations(view) {
-			r.markPending(org.ID, sampleDue)
+	if !known {
+		for _, orgID := range state.Keys[model.OrganizationRow](view, model.AllOrganizations) {
+			r.markPending(orgID, false)
 		}
 	}
+	if !sweep && known {
+		return
+	}
+	changed, halt := view.DifferenceFrom(r.sweptAt), haltsIn(view)
+	for orgID, p := range r.orgs {
+		if r.active[orgID] != nil || sampleDue && !p.sampled || view.Position() != r.sweptAt && p.last.outdated(changed, halt) {
+			r.markPending(orgID, sampleDue)
+		}
+	}
+	r.swept, r.sweptAt = view.Now(), view.Position()
 }
 
 // unreported returns the rows for one commit, the hosts that are reported after it, and whether others are left.

@@ -5,6 +5,7 @@ package lookup
 import (
 	"cmp"
 	"slices"
+	"strings"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -97,6 +98,21 @@ func OrganizationByAccessKey(r state.Reader, accessKey string) (*model.Organizat
 func Organizations(r state.Reader) []*model.OrganizationRow {
 	all := slices.DeleteFunc(state.List[model.OrganizationRow](r, model.AllOrganizations), func(o *model.OrganizationRow) bool { return o.Importing != nil })
 	return SortedByName(all, func(o *model.OrganizationRow) string { return o.Name })
+}
+
+// ResizedOrganizations advances a cursor to a view. It returns the ids of the organizations that were written on the way, or have got or
+// lost a host. If that is not known, it returns all that exist, and false.
+func ResizedOrganizations(v *state.View, events *state.EventCursor) (ids []string, known bool) {
+	known = events.Advance(v, func(e *state.Event) {
+		if e.Kind == "host.created" || e.Kind == "host.deleted" || strings.HasPrefix(e.Kind, "organization.") {
+			ids = append(ids, e.Org)
+		}
+	})
+	if !known {
+		return state.Keys[model.OrganizationRow](v, model.AllOrganizations), false
+	}
+	slices.Sort(ids)
+	return slices.Compact(ids), true
 }
 
 // EnvironmentByID finds an environment; one that is being deleted, or whose organization is, is not there.
