@@ -213,7 +213,7 @@ func TestUsageIsForAdministratorsOfTheOrganizationAndTheSite(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()
 	s.play([]exchange{{"POST", "/organizations/", `{"name": "=1+1, \"x\";=2"}`, 201, ""}})
-	if err := usage.Step(t.Context(), s.db, state.NewWatchSet(), true); err != nil {
+	if err := (&usage.Recorder{Store: s.db}).Step(t.Context(), state.NewWatchSet(), true); err != nil {
 		t.Fatal(err)
 	}
 	s.user("olga", "admin", "acme")

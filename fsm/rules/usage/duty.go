@@ -26,11 +26,12 @@ type Store interface {
 
 // Run is the leader's duty that records hosts and stored bytes. It works until ctx ends.
 func Run(ctx context.Context, store Store) error {
+	recorder := Recorder{Store: store}
 	for next := time.Now().Truncate(bytesEvery).Add(bytesEvery); ; {
 		periodic := !time.Now().Before(next)
 		next = time.Now().Truncate(bytesEvery).Add(bytesEvery)
 		ws := state.NewWatchSet()
-		if err := Step(ctx, store, ws, periodic); err != nil {
+		if err := recorder.Step(ctx, ws, periodic); err != nil {
 			return err
 		}
 		select {
@@ -47,21 +48,37 @@ func Run(ctx context.Context, store Store) error {
 	}
 }
 
-// Step records the organizations whose number of hosts has changed, and makes ws watch these numbers. If periodic, it also records those
+// Recorder records usage during one term of leadership. It is not safe for concurrent use.
+type Recorder struct {
+	Store  Store
+	events state.EventCursor
+}
+
+// Step records the organizations whose number of hosts has changed, and makes ws watch for more. If periodic, it also records those
 // whose stored bytes have changed, and deletes the usage of organizations that were deleted long ago. It commits nothing otherwise.
-func Step(ctx context.Context, store Store, ws *state.WatchSet, periodic bool) error {
+// After an error, use a new Recorder.
+func (u *Recorder) Step(ctx context.Context, ws *state.WatchSet, periodic bool) error {
+	store := u.Store
 	view, err := store.View(ctx)
 	if err != nil {
 		return err
 	}
-	var due []string
-	for _, o := range lookup.Organizations(view.Watched(ws)) {
-		row, ok := state.Get[model.UsageRow](view, o.ID)
-		hosts := countHosts(view.Watched(ws), o.ID)
-		if !ok || row.Hosts != hosts || row.Name != o.Name || row.Hour.Sub(view.Now().Truncate(Day)) >= Day ||
-			periodic && row.Bytes != state.StoredBytes(view, o.ID) {
-			due = append(due, o.ID)
+	ws.AddEvents(view)
+	ahead := func(row *model.UsageRow) bool { return row.Hour.Sub(view.Now().Truncate(Day)) >= Day }
+	due, _ := lookup.ResizedOrganizations(view, &u.events)
+	due = slices.DeleteFunc(due, func(id string) bool {
+		row, ok := state.Get[model.UsageRow](view, id)
+		return !lookup.OrganizationThere(view, id) ||
+			ok && row.Hosts == countHosts(view, id) && row.Name == lookup.OrganizationName(view, id) && !ahead(row)
+	})
+	if periodic {
+		for _, row := range state.List[model.UsageRow](view, model.LatestUsage) {
+			if !row.Deleted && (ahead(row) || row.Bytes != state.StoredBytes(view, row.OrgID)) {
+				due = append(due, row.OrgID)
+			}
 		}
+		slices.Sort(due)
+		due = slices.Compact(due)
 	}
 	for batch := range slices.Chunk(due, perCommit) {
 		if err := store.Update(ctx, func(tx *state.Tx) error { return record(tx, batch) }); err != nil {

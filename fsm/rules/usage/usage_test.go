@@ -31,7 +31,7 @@ func newWorld(t *testing.T) *world {
 // step runs the duty like a new leader, which has no memory.
 func (w *world) step(periodic bool) {
 	w.T.Helper()
-	w.Must(usage.Step(w.T.Context(), w.DB, state.NewWatchSet(), periodic))
+	w.Must((&usage.Recorder{Store: w.DB}).Step(w.T.Context(), state.NewWatchSet(), periodic))
 }
 
 // setHosts creates and deletes hosts until there are n.
