@@ -122,8 +122,9 @@ func changedValues(rec spec.AuditLog) string {
 }
 
 func (t *timeline) eachRollout(f func(*model.RolloutRow, *model.RolloutHostRow)) {
-	for _, ro := range state.List[model.RolloutRow](t.r, model.ObjectsOf(t.at.org.ID)) {
-		if row, ok := state.Get[model.RolloutHostRow](t.r, model.RolloutHostKey(ro.Key(), t.at.host.ID)); ok {
+	for _, key := range state.Keys[model.RolloutRow](t.r, model.ObjectsOf(t.at.org.ID)) {
+		if row, ok := state.Get[model.RolloutHostRow](t.r, model.RolloutHostKey(key, t.at.host.ID)); ok {
+			ro, _ := state.Get[model.RolloutRow](t.r, key)
 			f(ro, row)
 		}
 	}
@@ -149,7 +150,12 @@ func (t *timeline) addMachine(machine *model.MachineTimeline) {
 
 func (t *timeline) addChanges() {
 	first := agents.FirstOpen(t.r, t.at.host.ID)
-	for _, c := range agents.ByNumber(state.List[model.Change](t.r, model.ChangesOf(t.at.host.ID))) {
+	from := len(t.entries)
+	defer func() { slices.Reverse(t.entries[from:]) }()
+	for c := range agents.NewestChanges(t.r, t.at.host.ID, 0) {
+		if len(t.entries)-from == t.q.most || t.q.kind != "" && t.q.kind != spec.TimelineChange {
+			return
+		}
 		e := spec.TimelineEntry{Kind: spec.TimelineChange, Actor: c.Actor, Change: &c.OrderNum, Result: "succeeded"}
 		e.Message = fmt.Sprintf("change %d: %s", c.OrderNum, c.Description)
 		if ro, ok := state.Get[model.RolloutRow](t.r, c.Rollout); ok {

@@ -46,6 +46,8 @@ func FailedChangesOf(hostID string) string { return "failed/" + hostID }
 type ChangeCounter struct {
 	HostID string `json:"hostId"`
 	Next   int    `json:"next"` // orderNum of the next change
+	// Oldest is a number below which the host has no changes.
+	Oldest int `json:"oldest,omitempty"`
 	// Planned is the sequence of the last deferred plan whose changes the host has.
 	Planned uint64 `json:"planned,omitempty"`
 	// Secrets are the owners of all secrets that files rendered for the host have read. A program may print them long after.

@@ -1,6 +1,7 @@
 package agents
 
 import (
+	"iter"
 	"slices"
 
 	"github.com/muster-hq/muster/fsm/model"
@@ -84,4 +85,19 @@ func EndPending(c *model.Change, text string, interrupted bool) {
 		}
 	}
 	c.Done = true
+}
+
+// NewestChanges yields the changes of a host down to a number, the newest first. It reads only as far as the caller goes.
+func NewestChanges(r state.Reader, hostID string, lowest int) iter.Seq[*model.Change] {
+	return func(yield func(*model.Change) bool) {
+		counter, ok := state.Get[model.ChangeCounter](r, hostID)
+		if !ok {
+			return
+		}
+		for num := counter.Next - 1; num >= max(lowest, counter.Oldest); num-- {
+			if c, ok := state.Find[model.Change](r, model.ChangeNumbered(hostID, num)); ok && !yield(c) {
+				return
+			}
+		}
+	}
 }

@@ -261,8 +261,8 @@ func restoredChange(tx *state.Tx, a *model.Agent, h HeldOrder) (*model.Change, e
 	if _, taken := state.Find[model.Change](tx, model.ChangeNumbered(a.HostID, num)); taken {
 		num = counter.Next
 	}
-	if num >= counter.Next {
-		counter.Next = num + 1
+	if num >= counter.Next || num < counter.Oldest {
+		counter.Next, counter.Oldest = max(counter.Next, num+1), min(counter.Oldest, num)
 		_ = state.Put(tx, counter) // cannot fail
 	}
 	c := &model.Change{

@@ -1,6 +1,7 @@
 package orchestrate
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -151,53 +152,79 @@ func expireChange(tx *state.Tx, id string, before time.Time) (bool, error) {
 	return true, agents.PutChange(tx, edit)
 }
 
-// DeleteOld deletes processed changes that are too old or too many, and returns how many. Errors are those of the store.
+// oldChanges are changes of a host that can be deleted.
+type oldChanges struct {
+	hostID string
+	ids    []string
+	oldest int // the lowest number that the host has afterwards
+}
+
+// DeleteOld deletes processed changes that are too old or too many, and returns how many. Of a host with none, it reads only the
+// oldest change. Errors are those of the store.
 func (u *ChangeCleaner) DeleteOld(ctx context.Context) (dropped int, err error) {
 	view, err := u.store.View(ctx)
 	if err != nil {
 		return 0, err
 	}
 	before := u.now(view.Now()).Add(-u.kept.Age)
-	var due []string
-	for _, org := range lookup.Organizations(view) {
-		for _, env := range lookup.All[model.EnvironmentRow](view, org.ID) {
-			for _, h := range lookup.Hosts(view, org.ID, env.ID) {
-				if ctx.Err() != nil {
-					return dropped, ctx.Err()
+	var batch []oldChanges
+	rows := 0
+	flush := func() error {
+		n, err := u.deleteChanges(ctx, batch)
+		dropped, batch, rows = dropped+n, nil, 0
+		return err
+	}
+	for _, orgID := range state.Keys[model.OrganizationRow](view, model.AllOrganizations) {
+		for _, hostID := range state.Keys[model.HostRow](view, model.HostsOfOrganization(orgID)) {
+			parts, failed := u.deletable(view, hostID, before)
+			if err := cmp.Or(ctx.Err(), u.markResolved(ctx, hostID, failed)); err != nil {
+				return dropped, err
+			}
+			for _, part := range parts {
+				if rows+len(part.ids) > deleteBatch {
+					if err := flush(); err != nil {
+						return dropped, err
+					}
 				}
-				old, failed := u.deletable(view, h.ID, before)
-				if err := u.markResolved(ctx, h.ID, old, failed); err != nil {
-					return dropped, err
-				}
-				due = append(due, old...)
+				batch, rows = append(batch, part), rows+len(part.ids)+1
 			}
 		}
 	}
-	for batch := range slices.Chunk(due, deleteBatch) {
-		n := 0
-		err := u.store.Update(ctx, func(tx *state.Tx) error {
-			n = 0
-			for _, id := range batch {
+	err = flush()
+	return dropped, err
+}
+
+// deleteChanges makes one commit, and returns the number of changes that it has deleted.
+func (u *ChangeCleaner) deleteChanges(ctx context.Context, batch []oldChanges) (n int, err error) {
+	if len(batch) == 0 {
+		return 0, nil
+	}
+	err = u.store.Update(ctx, func(tx *state.Tx) error {
+		n = 0
+		for _, part := range batch {
+			for _, id := range part.ids {
 				if c, ok := state.Get[model.Change](tx, id); ok && c.Done {
 					deleteChangeRow(tx, c)
 					n++
 				}
 			}
-			return nil
-		})
-		dropped += n
-		if err != nil {
-			return dropped, err
+			if counter, ok := state.Edit[model.ChangeCounter](tx, part.hostID); ok && part.oldest > counter.Oldest {
+				counter.Oldest = part.oldest
+				if err := state.Put(tx, counter); err != nil {
+					return err
+				}
+			}
 		}
+		return nil
+	})
+	if err != nil {
+		return 0, fmt.Errorf("delete old changes: %w", err)
 	}
-	return dropped, nil
+	return n, nil
 }
 
 // markResolved marks failures that the changes to be deleted have resolved, with one commit per failed change, since they may be large.
-func (u *ChangeCleaner) markResolved(ctx context.Context, hostID string, due []string, failed map[string]bool) error {
-	if len(due) == 0 {
-		return nil
-	}
+func (u *ChangeCleaner) markResolved(ctx context.Context, hostID string, failed map[string]bool) error {
 	for id := range failed {
 		if err := u.store.Update(ctx, func(tx *state.Tx) error { return markResolved(tx, hostID, id) }); err != nil {
 			return fmt.Errorf("mark the resolved tasks of change %s: %w", id, err)
@@ -206,23 +233,59 @@ func (u *ChangeCleaner) markResolved(ctx context.Context, hostID string, due []s
 	return nil
 }
 
-// deletable returns the processed changes of a host that can be deleted, and those with unresolved failures, which are kept.
-func (u *ChangeCleaner) deletable(r state.Reader, hostID string, before time.Time) (due []string, failed map[string]bool) {
-	if len(state.Keys[model.Change](r, model.ChangesOf(hostID))) <= alwaysKept {
+// deletable returns the processed changes of a host that can be deleted, in parts that fit a commit. If there are some, it also returns
+// those with unresolved failures, which are kept.
+func (u *ChangeCleaner) deletable(r state.Reader, hostID string, before time.Time) (parts []oldChanges, failed map[string]bool) {
+	counter, ok := state.Get[model.ChangeCounter](r, hostID)
+	if !ok {
 		return nil, nil
 	}
-	done := slices.DeleteFunc(agents.ByNumber(state.List[model.Change](r, model.ChangesOf(hostID))), func(c *model.Change) bool { return !c.Done })
-	failed = map[string]bool{}
-	if i, ok := state.Get[model.InstanceRow](r, hostID); ok {
-		for _, f := range plan.Failures(r, i) {
-			failed[f.Change] = true
+	var due []string
+	num, oldest, left := counter.Oldest, counter.Next, 0 // left counts the processed changes from num on, once failed is set
+	for ; counter.Next-num > alwaysKept; num++ {
+		c, ok := state.Find[model.Change](r, model.ChangeNumbered(hostID, num))
+		if !ok {
+			continue
 		}
-	}
-	for i, c := range done {
-		left := len(done) - i // this change and the later ones
-		if !failed[c.ID] && left > alwaysKept && (left > u.kept.Max || c.Created.Before(before)) {
+		if counter.Next-num <= u.kept.Max && !c.Created.Before(before) {
+			break
+		}
+		if !c.Done {
+			oldest = min(oldest, num)
+			continue
+		}
+		if failed == nil {
+			failed = unresolvedChanges(r, hostID)
+			left = len(state.Keys[model.Change](r, model.ChangesOf(hostID))) - len(state.Keys[model.Change](r, model.OpenChangesOf(hostID)))
+		}
+		if left <= alwaysKept || left <= u.kept.Max && !c.Created.Before(before) {
+			break
+		}
+		if left--; failed[c.ID] {
+			oldest = min(oldest, num)
+		} else {
 			due = append(due, c.ID)
 		}
 	}
-	return due, failed
+	for ids := range slices.Chunk(due, deleteBatch) {
+		parts = append(parts, oldChanges{hostID: hostID, ids: ids})
+	}
+	if oldest = min(oldest, num); len(due) == 0 {
+		failed = nil
+	}
+	if oldest > counter.Oldest {
+		parts = append(parts, oldChanges{hostID: hostID, oldest: oldest})
+	}
+	return parts, failed
+}
+
+// unresolvedChanges returns the ids of a host's changes with unresolved failures.
+func unresolvedChanges(r state.Reader, hostID string) map[string]bool {
+	ids := map[string]bool{}
+	if i, ok := state.Get[model.InstanceRow](r, hostID); ok {
+		for _, f := range plan.Failures(r, i) {
+			ids[f.Change] = true
+		}
+	}
+	return ids
 }

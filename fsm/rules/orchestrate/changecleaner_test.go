@@ -262,3 +262,35 @@ func TestSuspensionDoesNotCountTowardsTheExpiryOfAChange(t *testing.T) {
 	expectExpired(50*time.Minute, 0)
 	expectExpired(20*time.Minute, 1)
 }
+
+func TestCleanerAndListsReadOnlyTheChangesThatTheyNeed(t *testing.T) {
+	t.Parallel()
+	u := newCleanerWorld(t, orchestrate.ChangeRetention{Age: 48 * time.Hour, Max: 1000})
+	host := u.member("agent", "web1", true)
+	for _, n := range []int{3, 60} {
+		u.queue(host, n)
+		u.Finish(host)
+		u.pass(20 * time.Hour)
+	}
+	clean := func(want, mostRows int) {
+		t.Helper()
+		var n int
+		var err error
+		if cost := u.DB.Measure(func() { n, err = u.work.DeleteOld(t.Context()) }); n != want || err != nil || cost.Reads["change"] > mostRows {
+			t.Errorf("%d changes were deleted, want %d: %v, %+v", n, want, err, cost)
+		}
+	}
+	clean(0, 1)
+	u.pass(20 * time.Hour)
+	clean(3, 15)
+	if cost := u.DB.Measure(func() { clean(0, 1) }); cost.Commits != 0 {
+		t.Errorf("without old changes: %+v", cost)
+	}
+	var last []model.ChangeView
+	cost := u.DB.Measure(func() {
+		last, _ = orchestrate.Changes(u.DB.Local(), u.Org, host, orchestrate.ChangeFilter{Processed: true, Last: 5}, plan.SeeAll)
+	})
+	if len(last) != 5 || last[4].OrderNum != 62 || cost.Reads["change"] > 7 {
+		t.Errorf("the last %d changes: %+v", len(last), cost)
+	}
+}

@@ -101,14 +101,16 @@ func Changes(r state.Reader, orgID, hostID string, f ChangeFilter, see plan.See)
 	if err != nil {
 		return nil, err
 	}
-	rng := model.OpenChangesOf(hostID)
-	if f.Processed {
-		rng = model.ChangesOf(hostID)
+	changes := agents.NewestChanges(r, hostID, f.From)
+	if !f.Processed {
+		open := agents.ByNumber(state.List[model.Change](r, model.OpenChangesOf(hostID)))
+		slices.Reverse(open)
+		changes = slices.Values(open)
 	}
 	out := []model.ChangeView{}
 	first := agents.FirstOpen(r, hostID)
 	tasks := 0
-	for _, c := range slices.Backward(agents.ByNumber(state.List[model.Change](r, rng))) {
+	for c := range changes {
 		if c.OrderNum < f.From || f.Last > 0 && len(out) == f.Last {
 			break
 		}

@@ -291,7 +291,7 @@ func deleteAgent(tx *state.Tx, hostID string) {
 		state.Delete[model.AlertMark](tx, k)
 	}
 	state.Delete[model.Agent](tx, a.ID)
-	for _, o := range state.List[model.Order](tx, model.OrdersOf(hostID)) {
-		state.Delete[model.Order](tx, o.ID)
+	for _, id := range state.Keys[model.Order](tx, model.OrdersOf(hostID)) {
+		state.Delete[model.Order](tx, id)
 	}
 }

@@ -156,8 +156,9 @@ func remainingWork(tx *state.Tx, ro *model.RolloutRow, old *model.RolloutHostRow
 		return nil, true, nil
 	}
 	needed = !ro.Reverts || !old.Started.IsZero()
-	for _, e := range agents.ByNumber(state.List[model.Change](tx, model.ChangesOf(c.HostID))) {
-		if e.OrderNum < old.First || e.OrderNum >= c.OrderNum {
+	state.List[model.Change](tx, model.OpenChangesOf(c.HostID)) // only these can still change, and one read stands for all
+	for _, e := range slices.Backward(slices.Collect(agents.NewestChanges(tx.Untracked(), c.HostID, old.First))) {
+		if e.OrderNum >= c.OrderNum {
 			continue
 		}
 		if e = lookup.WithTasks(tx, e); !slices.Contains(applicationsOf(e), c.Tasks[0].Origin.Application) {
