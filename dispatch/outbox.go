@@ -30,6 +30,7 @@ type outbox struct {
 	d           *Dispatcher
 	attempts    map[string]*attempt  // by order id
 	outOfSync   map[string]*attempt  // by id of an agent that has not reported its sync state
+	nextSync    time.Time            // no request to them is due before
 	retryHostAt map[string]time.Time // hosts whose order could not be created
 	slots       chan struct{}        // limits how many messages are published at once
 	wg          sync.WaitGroup
@@ -122,9 +123,8 @@ func (d *Dispatcher) waitForWork(ctx context.Context, ws *state.WatchSet, next t
 // over the agents or the open changes, whichever are fewer.
 func (d *Dispatcher) hostsWithoutOrder(r *state.View) []string {
 	var hosts []string
-	agents := state.Keys[model.Agent](r, model.AllAgents)
-	if state.Exceeds[model.Change](r, model.OpenChanges, len(agents)) {
-		for _, id := range agents {
+	if fewerAgentsThanChanges(r) {
+		for _, id := range state.Keys[model.Agent](r, model.AllAgents) {
 			a, ok := state.Get[model.Agent](r, id)
 			if ok && len(state.List[model.Change](r, model.OpenChangesOf(a.HostID))) > 0 && d.readyForOrder(r, a) {
 				hosts = append(hosts, a.HostID)
@@ -143,6 +143,16 @@ func (d *Dispatcher) hostsWithoutOrder(r *state.View) []string {
 		}
 	}
 	return hosts
+}
+
+// fewerAgentsThanChanges compares the numbers of agents and open changes roughly, at a cost that grows with the smaller one.
+func fewerAgentsThanChanges(r *state.View) bool {
+	for n := 16; state.Exceeds[model.Change](r, model.OpenChanges, n); n *= 4 {
+		if !state.Exceeds[model.Agent](r, model.AllAgents, n) {
+			return true
+		}
+	}
+	return false
 }
 
 // readyForOrder reports whether an agent is in sync, has no open order, is not copied, and may get its next change.
@@ -224,7 +234,7 @@ func (o *outbox) sendDue(ctx context.Context, view *state.View) time.Time {
 	open := map[string]bool{}
 	for _, order := range state.List[model.Order](view, model.OpenOrders) {
 		open[order.ID] = true
-		if o.outOfSync[order.AgentID] != nil {
+		if o.awaitsSync(view, order.AgentID) {
 			continue // the agent may have finished it before the restore
 		}
 		if o.d.isCopied(view, order.AgentID) {

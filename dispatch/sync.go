@@ -22,32 +22,52 @@ func (o *outbox) findOutOfSync() {
 	}
 }
 
-// requestSyncStates sends the sync requests that are due. It returns next, or the time of the next request if
-// that is earlier.
+// requestSyncStates sends the sync requests that are due, and those to the agents in due. It reads nothing about the others. It returns
+// next, or the time of the next request if that is earlier.
 func (o *outbox) requestSyncStates(ctx context.Context, view *state.View, due map[string]bool, now, next time.Time) time.Time {
-	for id, a := range o.outOfSync {
-		if agents.AgentInSync(view, id) {
-			delete(o.outOfSync, id)
-			continue
-		}
-		switch {
-		case due[id]:
+	for id := range due {
+		if a := o.outOfSync[id]; a != nil {
 			a.wait = o.d.cfg.MinBackoff
-		case now.Before(a.next):
-			if a.next.Before(next) {
-				next = a.next
-			}
-			continue
-		}
-		again := a.wait > o.d.cfg.MinBackoff
-		o.publishAsync(ctx, "sync "+id, func() { o.publishSyncRequest(ctx, view, id, again) })
-		a.next = now.Add(a.wait)
-		a.wait = min(a.wait*2, o.d.maxBackoff(id))
-		if a.next.Before(next) {
-			next = a.next
+			o.requestSyncState(ctx, view, id, now)
 		}
 	}
+	if !now.Before(o.nextSync) {
+		o.nextSync = now.Add(offlineBackoffFactor * o.d.cfg.MaxBackoff)
+		for id, a := range o.outOfSync {
+			if !now.Before(a.next) {
+				o.requestSyncState(ctx, view, id, now)
+			} else if a.next.Before(o.nextSync) {
+				o.nextSync = a.next
+			}
+		}
+	}
+	if o.nextSync.Before(next) {
+		return o.nextSync
+	}
 	return next
+}
+
+// requestSyncState sends a sync request unless the agent is in sync by now, and sets the time of the next one.
+func (o *outbox) requestSyncState(ctx context.Context, view *state.View, id string, now time.Time) {
+	if !o.awaitsSync(view, id) {
+		return
+	}
+	a := o.outOfSync[id]
+	again := a.wait > o.d.cfg.MinBackoff
+	o.publishAsync(ctx, "sync "+id, func() { o.publishSyncRequest(ctx, view, id, again) })
+	a.next = now.Add(a.wait)
+	a.wait = min(a.wait*2, o.d.maxBackoff(id))
+	if a.next.Before(o.nextSync) {
+		o.nextSync = a.next
+	}
+}
+
+// awaitsSync reports whether an agent has yet to report its sync state. It forgets one that has.
+func (o *outbox) awaitsSync(view *state.View, id string) bool {
+	if o.outOfSync[id] != nil && agents.AgentInSync(view, id) {
+		delete(o.outOfSync, id)
+	}
+	return o.outOfSync[id] != nil
 }
 
 func (o *outbox) publishSyncRequest(ctx context.Context, view *state.View, agentID string, again bool) {

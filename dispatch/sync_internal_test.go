@@ -1,9 +1,15 @@
 package dispatch
 
 import (
+	"fmt"
+	"log/slog"
 	"testing"
+	"time"
 
 	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/rulestest"
+	"github.com/muster-hq/muster/fsm/state"
 )
 
 func TestSyncStateKeepsAllFields(t *testing.T) {
@@ -18,5 +24,36 @@ func TestSyncStateKeepsAllFields(t *testing.T) {
 	if h := got.Orders[0]; h.ID != "o" || h.ChangeID != "c" || h.ChangeNum != 6 || h.Epoch != 7 || h.Term != 8 || h.Sequence != 9 || !h.Done ||
 		len(h.Steps) != 2 || !h.Steps[0].OK || h.Steps[1].OK || h.Steps[1].Error != "why" {
 		t.Errorf("%+v", got.Orders)
+	}
+}
+
+func TestOutboxReadsNothingOfAgentsWhoseSyncRequestIsNotDue(t *testing.T) {
+	t.Parallel()
+	const offline = 30
+	w := rulestest.New(t)
+	w.Token("any", 0, time.Time{})
+	for i := range offline {
+		id := fmt.Sprint("agent", i)
+		w.Do(func(tx *state.Tx) error {
+			return rulestest.Err(orchestrate.Enrol(tx, rulestest.Enrolment("any", id, id)))
+		})
+	}
+	w.DB.Restore(t, w.DB.Save(t))
+	o := newOutbox(New(Config{Store: w.DB, Log: slog.New(slog.DiscardHandler), MinBackoff: time.Hour, MaxBackoff: time.Hour}))
+	o.findOutOfSync()
+	round := func() {
+		o.d.hostsWithoutOrder(w.DB.Local())
+		o.sendDue(t.Context(), w.DB.Local())
+		o.wg.Wait()
+	}
+	if cost := w.DB.Measure(round); len(o.outOfSync) != offline || cost.Reads["agent"] < offline {
+		t.Fatalf("the first round for %d agents: %+v", len(o.outOfSync), cost)
+	}
+	if cost := w.DB.Measure(round); cost.Total > 5 {
+		t.Errorf("a round without requests: %+v", cost)
+	}
+	o.d.wakeOutbox("agent1")
+	if cost := w.DB.Measure(round); cost.Reads["agent"] == 0 || cost.Reads["agent"] > 5 {
+		t.Errorf("a round after one agent has connected: %+v", cost)
 	}
 }
