@@ -120,8 +120,7 @@ func (c *call) readableDocument(r state.Reader, at scope, h *model.HostRow, when
 // valueAt returns the part of a document at a path, a list if there are several, or nil. "" and "." are the whole document.
 func valueAt(r state.Reader, h *model.HostRow, d spec.Document, path string) (json.RawMessage, error) {
 	if path = strings.TrimPrefix(path, "."); path == "" {
-		content, _ := state.Content(r, h.OrgID, d.Digest)
-		return content, nil
+		return inventory.Content(r, h.ID, d.Command, d.Version)
 	}
 	if d.Command == model.DocumentFacts {
 		path, _ = inventory.FactName(path)
@@ -131,7 +130,11 @@ func valueAt(r state.Reader, h *model.HostRow, d spec.Document, path string) (js
 		}
 	}
 	state.Admit(r, h.OrgID)
-	switch found := inventory.AtPath(inventory.Value(r, h.OrgID, d.Digest), path); len(found) {
+	content, err := inventory.Content(r, h.ID, d.Command, d.Version)
+	if err != nil {
+		return nil, err
+	}
+	switch found := inventory.AtPath(inventory.Decode(content), path); len(found) {
 	case 0:
 		return nil, nil
 	case 1:
@@ -169,7 +172,7 @@ func listDocumentVersions(c *call, r state.Reader, at scope) (any, error) {
 		return nil, err
 	}
 	var items []spec.Document
-	for _, v := range slices.Backward(inventory.Versions(r, at.host.ID, command)) {
+	for v := range inventory.Versions(r, at.host.ID, command) {
 		items = append(items, c.describeDocument(r, at, at.host, command, v))
 	}
 	return list(items), nil
@@ -193,7 +196,15 @@ func diffDocuments(c *call, r state.Reader, at scope) (any, error) {
 		return nil, err
 	}
 	state.Admit(r, at.org.ID)
-	differences, more := inventory.Diff(inventory.Value(r, at.org.ID, out.From.Digest), inventory.Value(r, at.org.ID, out.To.Digest))
+	before, err := inventory.Content(r, at.host.ID, out.From.Command, out.From.Version)
+	if err != nil {
+		return nil, err
+	}
+	after, err := inventory.Content(r, other.ID, out.To.Command, out.To.Version)
+	if err != nil {
+		return nil, err
+	}
+	differences, more := inventory.Diff(inventory.Decode(before), inventory.Decode(after))
 	for _, d := range differences {
 		out.Differences = append(out.Differences, spec.DocumentDifference(d))
 	}

@@ -187,7 +187,9 @@ func (c *call) runAnswers(r state.Reader, at scope, run inventory.Run, after int
 		if room > 0 && !out.Hidden {
 			if v, err := inventory.FindVersion(r, h, out.Command, strconv.Itoa(a.Version)); err == nil { // it may be deleted
 				c.showsOutput(out.Command)
-				out.Value, _ = state.Content(r, at.org.ID, v.Digest)
+				if out.Value, err = inventory.Content(r, h.ID, out.Command, v.Version); err != nil {
+					out.Error = "the stored value cannot be read"
+				}
 				room -= v.Size
 			}
 		}

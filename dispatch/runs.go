@@ -158,12 +158,16 @@ func (d *Dispatcher) encodeCollect(view *state.View, a *model.Agent, runID, comm
 // runCleanup deletes old runs and old sealing keys every minute, and old versions of documents every hour. It also marks old
 // package indexes.
 func (d *Dispatcher) runCleanup(ctx context.Context) error {
+	var cleaned state.Position
 	for minute := 0; ; minute++ {
 		if sleep(ctx, time.Minute); ctx.Err() != nil {
 			return nil
 		}
 		view := d.cfg.Store.Local().WithTime(time.Now())
-		err := errors.Join(inventory.CleanRuns(ctx, d.cfg.Store, view), agents.DeleteOldSealingKeys(ctx, d.cfg.Store, view))
+		err := errors.Join(inventory.CleanRuns(ctx, d.cfg.Store, view, cleaned), agents.DeleteOldSealingKeys(ctx, d.cfg.Store, view))
+		if err == nil {
+			cleaned = view.Position()
+		}
 		if err == nil && minute%10 == 0 {
 			err = inventory.MarkOldUpdates(ctx, d.cfg.Store, view)
 		}

@@ -2,6 +2,7 @@ package model
 
 import (
 	"fmt"
+	"strconv"
 	"sync/atomic"
 	"time"
 )
@@ -54,9 +55,10 @@ type DocumentRow struct {
 	OrgID   string          `json:"orgId"`
 	HostID  string          `json:"hostId"`
 	Command string          `json:"command"`
-	Latest  DocumentVersion `json:"latest,omitzero"` // zero if the command has always failed
-	Checked Execution       `json:"checked"`         // the last execution
-	Error   string          `json:"error,omitempty"` // of the last execution
+	Latest  DocumentVersion `json:"latest,omitzero"`   // zero if the command has always failed
+	Checked Execution       `json:"checked"`           // the last execution
+	Error   string          `json:"error,omitempty"`   // of the last execution
+	History string          `json:"history,omitempty"` // id of its DocumentHistory, from the second version on
 
 	// Decoded and Searched cache what readers derive from the content.
 	Decoded  atomic.Value `json:"-"`
@@ -75,36 +77,68 @@ func (d *DocumentRow) Ranges() []string { return []string{ObjectsOf(d.HostID)} }
 // Parent returns the host.
 func (d *DocumentRow) Parent() (table, key string) { return "host", d.HostID }
 
-// DocumentKey returns the key of a DocumentRow and of its DocumentHistory.
+// DocumentKey returns the key of a DocumentRow.
 func DocumentKey(hostID, command string) string { return hostID + "/" + command }
 
-// DocumentHistory is the row of a document's earlier versions. It is apart from DocumentRow so that unchanged responses do not write it.
+// DocumentHistory is the row that owns the earlier versions of a document. They may be too many for the commit that deletes the
+// document, so they are deleted later: the history is left until then, and a new document of the same key gets another one.
 type DocumentHistory struct {
-	OrgID    string            `json:"orgId"`
-	Document string            `json:"document"`        // its key
-	First    time.Time         `json:"first"`           // time of version 1, which may be deleted
-	Versions []DocumentVersion `json:"versions"`        // oldest first, without the latest
-	Dates    string            `json:"dates,omitempty"` // of packages: digest of the content that says when each one changed
+	ID       string    `json:"id"`
+	OrgID    string    `json:"orgId"`
+	Document string    `json:"document"`          // its key
+	First    time.Time `json:"first"`             // time of version 1, which may be deleted
+	Oldest   int       `json:"oldest"`            // number of the oldest version that is kept
+	Latest   int       `json:"latest"`            // number of the version that has no DocumentVersionRow yet
+	Size     int       `json:"size"`              // of the values of the earlier versions
+	Replaced time.Time `json:"replaced,omitzero"` // when the oldest version was replaced
+	Base     string    `json:"base,omitempty"`    // digest of the version to which the next one is stored as a difference
+	Dates    string    `json:"dates,omitempty"`   // of packages: digest of the content that says when each one changed
 }
 
 // Table names the table of document histories.
 func (*DocumentHistory) Table() string { return "documenthistory" }
 
-// Key returns the document's key.
-func (h *DocumentHistory) Key() string { return h.Document }
+// Key returns the history's id.
+func (h *DocumentHistory) Key() string { return h.ID }
 
-// Ranges returns all histories.
-func (*DocumentHistory) Ranges() []string { return []string{AllHistories} }
+// Ranges returns the histories of the organization.
+func (h *DocumentHistory) Ranges() []string { return []string{ObjectsOf(h.OrgID)} }
 
-// Parent returns the document.
-func (h *DocumentHistory) Parent() (table, key string) { return "document", h.Document }
+// Parent returns the organization.
+func (h *DocumentHistory) Parent() (table, key string) { return "organization", h.OrgID }
 
-// Ranges across organizations.
-const (
-	AllHistories = "all"
-	AllRuns      = "all"
-	OpenRuns     = "open"
-)
+// DocumentVersionRow is the row of an earlier version of a document. Its value is the content with its Digest, or else a difference
+// to the content Base.
+type DocumentVersionRow struct {
+	DocumentVersion
+	OrgID    string    `json:"orgId"`
+	History  string    `json:"history"` // id
+	Replaced time.Time `json:"replaced"`
+
+	Base  string `json:"base,omitempty"`  // digest
+	Delta []byte `json:"delta,omitempty"` // a zstd frame with the base as dictionary
+	Sum   []byte `json:"sum,omitempty"`   // stands for Digest, which would keep the whole value from being deleted
+}
+
+// Table names the table of document versions.
+func (*DocumentVersionRow) Table() string { return "documentversion" }
+
+// Key is made of the history's id and the number of the version.
+func (v *DocumentVersionRow) Key() string { return DocumentVersionKey(v.History, v.Version) }
+
+// Ranges returns the versions of the history.
+func (v *DocumentVersionRow) Ranges() []string { return []string{ObjectsOf(v.History)} }
+
+// Parent returns the history.
+func (v *DocumentVersionRow) Parent() (table, key string) { return "documenthistory", v.History }
+
+// DocumentVersionKey returns the key of a DocumentVersionRow.
+func DocumentVersionKey(history string, version int) string {
+	return history + "/" + strconv.Itoa(version)
+}
+
+// OpenRuns is the range of the open runs of all organizations.
+const OpenRuns = "open"
 
 // The states of a run.
 const (
@@ -140,9 +174,9 @@ func (r *RunRow) Key() string { return r.ID }
 // Ranges returns the runs of the organization, all runs, and the open ones.
 func (r *RunRow) Ranges() []string {
 	if r.State == RunOpen {
-		return []string{ObjectsOf(r.OrgID), AllRuns, OpenRuns}
+		return []string{ObjectsOf(r.OrgID), OpenRuns}
 	}
-	return []string{ObjectsOf(r.OrgID), AllRuns}
+	return []string{ObjectsOf(r.OrgID)}
 }
 
 // Parent returns the organization.

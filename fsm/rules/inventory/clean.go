@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
@@ -13,25 +14,33 @@ import (
 // How many rows one commit of the cleaning deletes or rewrites.
 const (
 	batchesPerCommit   = 1000
-	historiesPerCommit = 4
+	historiesPerCommit = 64
+	versionsPerCommit  = 256
 )
 
-// CleanRuns ends the runs of a view that have expired, and deletes all but the newest ended runs of each organization.
-func CleanRuns(ctx context.Context, u state.Updater, view *state.View) error {
-	runs := state.List[model.RunRow](view, model.AllRuns)
-	slices.SortFunc(runs, NewestFirst)
-	ended := map[string]int{}
-	for _, run := range runs {
-		var err error
-		if run.State != model.RunOpen {
-			if ended[run.OrgID]++; ended[run.OrgID] > keptRuns {
-				err = deleteRun(ctx, u, run.ID)
-			}
-		} else if lookup.LimitPassed(view, run.OrgID, run.Created, run.Expires.Sub(run.Created), view.Now()) {
-			err = u.Update(ctx, func(tx *state.Tx) error { return EndRun(tx, run.ID, model.RunExpired) })
+// CleanRuns ends the runs of a view that have expired, and deletes all but the newest ended runs of each organization. It reads the ended
+// runs of those organizations only whose runs have changed since the position of the last call that succeeded.
+func CleanRuns(ctx context.Context, u state.Updater, view *state.View, since state.Position) error {
+	for _, run := range state.List[model.RunRow](view, model.OpenRuns) {
+		if !lookup.LimitPassed(view, run.OrgID, run.Created, run.Expires.Sub(run.Created), view.Now()) {
+			continue
 		}
-		if err != nil {
-			return fmt.Errorf("clean run %s: %w", run.ID, err)
+		if err := u.Update(ctx, func(tx *state.Tx) error { return EndRun(tx, run.ID, model.RunExpired) }); err != nil {
+			return fmt.Errorf("end run %s: %w", run.ID, err)
+		}
+	}
+	changed := view.DifferenceFrom(since)
+	for _, orgID := range state.Keys[model.OrganizationRow](view, model.AllOrganizations) {
+		all := model.ObjectsOf(orgID)
+		if !state.RangeChanged[model.RunRow](changed, all) || !state.Exceeds[model.RunRow](view, all, keptRuns) {
+			continue
+		}
+		ended := slices.DeleteFunc(state.List[model.RunRow](view, all), func(run *model.RunRow) bool { return run.State == model.RunOpen })
+		slices.SortFunc(ended, NewestFirst)
+		for _, run := range ended[min(len(ended), keptRuns):] {
+			if err := deleteRun(ctx, u, run.ID); err != nil {
+				return fmt.Errorf("delete run %s: %w", run.ID, err)
+			}
 		}
 	}
 	return nil
@@ -53,47 +62,60 @@ func deleteRun(ctx context.Context, u state.Updater, id string) (err error) {
 	return err
 }
 
-// CleanVersions deletes the versions of documents that are beyond the retention at the time of the view.
+// CleanVersions deletes the versions of documents that are beyond the retention at the time of the view, and those of deleted documents.
+// It reads no other versions.
 func CleanVersions(ctx context.Context, u state.Updater, view *state.View, keep Retention) error {
-	// trimmed returns a history without those versions, or nil if it has none.
-	trimmed := func(r state.Reader, key string) *model.DocumentHistory {
-		d, hasDocument := state.Get[model.DocumentRow](r, key)
-		h, hasHistory := state.Get[model.DocumentHistory](r, key)
-		if !hasDocument || !hasHistory {
-			return nil
-		}
-		next := *h
-		if next.Versions = keep.kept(h.Versions, d.Latest.At, view.Now()); len(next.Versions) == len(h.Versions) {
-			return nil
-		}
-		return &next
-	}
-	due := slices.DeleteFunc(state.Keys[model.DocumentHistory](view, model.AllHistories), func(key string) bool { return trimmed(view, key) == nil })
-	for keys := range slices.Chunk(due, historiesPerCommit) {
-		err := u.Update(ctx, func(tx *state.Tx) error {
-			for _, key := range keys {
-				if h := trimmed(tx, key); h != nil {
-					if err := state.Put(tx, h); err != nil {
-						return err
-					}
-				}
-			}
-			return nil
+	for _, orgID := range state.Keys[model.OrganizationRow](view, model.AllOrganizations) {
+		due := slices.DeleteFunc(state.Keys[model.DocumentHistory](view, model.ObjectsOf(orgID)), func(id string) bool {
+			h, _ := state.Get[model.DocumentHistory](view, id)
+			return hasDocument(view, h) && !keep.exceeded(h, view.Now())
 		})
-		if err != nil {
-			return fmt.Errorf("delete old versions of documents: %w", err)
+		for done := 0; len(due) > 0; due = due[done:] {
+			err := u.Update(ctx, func(tx *state.Tx) (err error) {
+				done, err = cleanHistories(tx, due[:min(len(due), historiesPerCommit)], keep, view.Now())
+				return err
+			})
+			if err != nil {
+				return fmt.Errorf("delete old versions of documents: %w", err)
+			}
 		}
 	}
 	return nil
 }
 
-// Delete deletes a host's document with all versions. Error: NotFound.
+func hasDocument(r state.Reader, h *model.DocumentHistory) bool {
+	d, ok := state.Get[model.DocumentRow](r, h.Document)
+	return ok && d.History == h.ID
+}
+
+// cleanHistories deletes as many versions as fit a commit, and returns the number of histories that are done.
+func cleanHistories(tx *state.Tx, ids []string, keep Retention, now time.Time) (done int, err error) {
+	room := versionsPerCommit
+	for i, id := range ids {
+		h, ok := state.Edit[model.DocumentHistory](tx, id)
+		if !ok {
+			continue
+		}
+		kept := hasDocument(tx, h)
+		room -= trim(tx, h, room, func() bool { return !kept || keep.exceeded(h, now) })
+		if !kept && h.Oldest == h.Latest {
+			state.Delete[model.DocumentHistory](tx, id)
+		} else if err := state.Put(tx, h); err != nil {
+			return 0, err
+		}
+		if room == 0 {
+			return i, nil
+		}
+	}
+	return len(ids), nil
+}
+
+// Delete deletes a host's document. Its versions can no longer be read, and CleanVersions deletes them. Error: NotFound.
 func Delete(tx *state.Tx, h *model.HostRow, command string) error {
 	key := model.DocumentKey(h.ID, command)
 	if _, ok := state.Get[model.DocumentRow](tx, key); !ok {
 		return model.Errorf(model.NotFound, "host %q has no document %.64q", h.Name, command)
 	}
-	state.Delete[model.DocumentHistory](tx, key)
 	state.Delete[model.DocumentRow](tx, key)
 	return nil
 }

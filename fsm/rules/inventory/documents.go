@@ -31,59 +31,53 @@ func Has(r state.Reader, hostID, command string) bool {
 	return ok
 }
 
-// Versions returns the versions of a document that are kept, oldest first.
-func Versions(r state.Reader, hostID, command string) []model.DocumentVersion {
-	d, ok := Get(r, hostID, command)
-	if !ok {
-		return nil
-	}
-	var all []model.DocumentVersion
-	if h, ok := state.Get[model.DocumentHistory](r, d.Key()); ok {
-		all = slices.Clone(h.Versions)
-	}
-	return append(all, d.Latest)
-}
-
 // FindVersion returns the version of a document that when names: a number, a time in RFC 3339 at which it was the latest, or "" for
 // the latest. Errors: Invalid, NotFound.
 func FindVersion(r state.Reader, h *model.HostRow, command, when string) (model.DocumentVersion, error) {
 	var none model.DocumentVersion
 	matches := func(model.DocumentVersion) bool { return true }
-	if n, err := strconv.Atoi(when); err == nil {
-		matches = func(v model.DocumentVersion) bool { return v.Version == n }
-	} else if t, err := time.Parse(time.RFC3339, when); err == nil {
+	number, notNumber := strconv.Atoi(when)
+	if t, err := time.Parse(time.RFC3339, when); err == nil {
 		if t.Nanosecond() == 0 { // a time from a table stands for its whole second
 			t = t.Add(time.Second - 1)
 		}
 		matches = func(v model.DocumentVersion) bool { return !v.At.After(t) }
-	} else if when != "" {
+	} else if when != "" && notNumber != nil {
 		return none, model.Errorf(model.Invalid, "%.40q is neither the number of a version nor a time like 2026-03-01T12:00:00Z", when)
 	}
-	all := Versions(r, h.ID, command)
-	if len(all) == 0 {
+	d, ok := Get(r, h.ID, command)
+	if !ok {
 		return none, model.Errorf(model.NotFound, "host %q has no document %.64q: ask for it with muster inventory run", h.Name, command)
 	}
-	for _, v := range slices.Backward(all) {
-		if matches(v) {
+	if notNumber == nil {
+		if v, ok := versionOf(r, d, number); ok {
 			return v, nil
 		}
+	} else {
+		for v := range Versions(r, h.ID, command) {
+			if matches(v) {
+				return v, nil
+			}
+		}
 	}
+	oldest := oldestVersion(r, d)
 	return none, model.Errorf(model.NotFound, "document %q of host %q has no version for %q: versions %d to %d are kept, the first of them from %s",
-		command, h.Name, when, all[0].Version, all[len(all)-1].Version, all[0].At.UTC().Format(time.RFC3339))
+		command, h.Name, when, oldest.Version, d.Latest.Version, oldest.At.UTC().Format(time.RFC3339))
 }
 
 // NotBeforeFirst returns when, or "1" if when is a time before the first version of a document and that version is still kept.
 func NotBeforeFirst(r state.Reader, hostID, command, when string) string {
 	t, err := time.Parse(time.RFC3339, when)
-	if all := Versions(r, hostID, command); err == nil && len(all) > 0 && all[0].Version == 1 && t.Before(all[0].At) {
-		return "1"
+	if d, ok := Get(r, hostID, command); ok && err == nil {
+		if first, kept := versionOf(r, d, 1); kept && t.Before(first.At) {
+			return "1"
+		}
 	}
 	return when
 }
 
-// Value returns the decoded value with a digest. Numbers are json.Number.
-func Value(r state.Reader, orgID, digest string) (value any) {
-	content, _ := state.Content(r, orgID, digest)
+// Decode decodes what Content returns. Numbers are json.Number.
+func Decode(content []byte) (value any) {
 	d := json.NewDecoder(bytes.NewReader(content))
 	d.UseNumber()
 	_ = d.Decode(&value) // it was validated before it was stored
@@ -165,7 +159,8 @@ func Values(r state.Reader, hostID, command, path string) []string {
 			return s.values
 		}
 	}
-	values := Scalars(Value(r, d.OrgID, d.Latest.Digest), path)
+	content, _ := state.Content(r, d.OrgID, d.Latest.Digest)
+	values := Scalars(Decode(content), path)
 	size := len(path)
 	for _, v := range values {
 		size += len(v) + 16

@@ -2,6 +2,7 @@ package inventory
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -24,13 +25,14 @@ func table[T any, P interface {
 	*T
 	state.Row
 }]() state.TableDef {
-	return state.Define[T, P](state.TableOptions[T]{})
+	return state.Define[T, P](state.TableOptions[T]{Sealed: func(state.Reader, *T) string { return "o" }})
 }
 
 func newFixture(t *testing.T) *fixture {
 	f := &fixture{t: t, now: time.Now().Add(time.Hour), keep: DefaultRetention(), room: 1 << 30, DB: statetest.New(t,
 		table[model.OrganizationRow](), table[model.EnvironmentRow](), table[model.HostRow](), table[model.Agent](),
-		table[model.DocumentRow](), table[model.DocumentHistory](), table[model.RunRow](), table[model.RunAnswers]())}
+		table[model.DocumentRow](), table[model.DocumentHistory](), table[model.RunRow](), table[model.RunAnswers](),
+		table[model.DocumentVersionRow]())}
 	f.SetClock(func() time.Time { return f.now })
 	f.must(f.Update(t.Context(), func(tx *state.Tx) error {
 		f.must(state.Put(tx, &model.OrganizationRow{ID: "o"}))
@@ -132,7 +134,7 @@ func TestPackageDatesOutlastRetention(t *testing.T) {
 	for _, value := range []string{`{"base":"1"}`, `{"base":"1","x":"1"}`, `{"base":"1","x":"2"}`, `{"base":"1","x":"2","y":"1"}`} {
 		f.ask("packages", value)
 	}
-	if all := Versions(f.Local(), "a", "packages"); len(all) != 3 {
+	if all := slices.Collect(Versions(f.Local(), "a", "packages")); len(all) != 3 {
 		t.Errorf("versions %v, want 3", all)
 	}
 	host, _ := state.Get[model.HostRow](f.Local(), "a")
@@ -168,11 +170,11 @@ func TestRunsDoNotPileUp(t *testing.T) {
 		t.Errorf("one run too many: %v", err)
 	}
 	f.now = f.now.Add(runExpiry + time.Second)
-	f.must(CleanRuns(t.Context(), f, f.Local()))
+	f.must(CleanRuns(t.Context(), f, f.Local(), state.Position{}))
 	f.ask("x", "1")
 	f.ask("x", "1")
-	f.must(CleanRuns(t.Context(), f, f.Local()))
-	if runs, answers := state.Keys[model.RunRow](f.Local(), model.AllRuns), state.Keys[model.RunAnswers](f.Local(), model.ObjectsOf(both)); len(runs) != keptRuns || len(answers) > 0 {
+	f.must(CleanRuns(t.Context(), f, f.Local(), state.Position{}))
+	if runs, answers := state.Keys[model.RunRow](f.Local(), model.ObjectsOf("o")), state.Keys[model.RunAnswers](f.Local(), model.ObjectsOf(both)); len(runs) != keptRuns || len(answers) > 0 {
 		t.Errorf("%d runs and the responses %v are left", len(runs), answers)
 	}
 }

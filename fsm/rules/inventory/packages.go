@@ -108,7 +108,7 @@ func DatesOfPackages(r state.Reader, hostID string) (first time.Time, changed ma
 	if !ok {
 		return first, nil
 	}
-	h, ok := state.Get[model.DocumentHistory](r, d.Key())
+	h, ok := state.Get[model.DocumentHistory](r, d.History)
 	if !ok {
 		return d.Latest.At, nil
 	}

@@ -35,19 +35,6 @@ type Retention struct {
 // DefaultRetention returns the retention of a server without settings for it.
 func DefaultRetention() Retention { return Retention{Versions: 100, Age: 90 * 24 * time.Hour} }
 
-// kept returns the earlier versions that are kept. The last of them was replaced at the given time.
-func (k Retention) kept(earlier []model.DocumentVersion, replaced, now time.Time) []model.DocumentVersion {
-	size := 0
-	for i := len(earlier) - 1; i >= 0; i-- {
-		size += earlier[i].Size
-		if len(earlier)-i >= k.Versions || size > maxHistorySize || now.Sub(replaced) > k.Age {
-			return earlier[i+1:]
-		}
-		replaced = earlier[i].At
-	}
-	return earlier
-}
-
 // CheckName returns Invalid unless name is valid for a command, a design document or a view, which what says.
 func CheckName(what, name string) error {
 	const alphanumeric = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789"
@@ -115,7 +102,7 @@ func editDocument(tx *state.Tx, orgID, hostID, command string) (d *model.Documen
 	d = &model.DocumentRow{OrgID: orgID, HostID: hostID, Command: command}
 	old, exists := state.Get[model.DocumentRow](tx, d.Key())
 	if exists {
-		d.Latest, d.Checked, d.Error = old.Latest, old.Checked, old.Error
+		d.Latest, d.Checked, d.Error, d.History = old.Latest, old.Checked, old.Error, old.History
 	}
 	return d, exists
 }
@@ -139,11 +126,18 @@ func addVersion(tx *state.Tx, d *model.DocumentRow, format string, value []byte,
 	if previous.Version == 0 {
 		return nil
 	}
-	h, ok := state.Edit[model.DocumentHistory](tx, d.Key())
+	h, ok := state.Edit[model.DocumentHistory](tx, d.History)
 	if !ok {
-		h = &model.DocumentHistory{OrgID: d.OrgID, Document: d.Key(), First: previous.At}
+		h = &model.DocumentHistory{ID: model.NewID(), OrgID: d.OrgID, Document: d.Key(), First: previous.At, Oldest: previous.Version, Latest: previous.Version}
+		d.History = h.ID
+		if err := state.Put(tx, h); err != nil {
+			return err
+		}
 	}
-	h.Versions = keep.kept(append(h.Versions, previous), tx.Now(), tx.Now())
+	if err := archive(tx, h, previous); err != nil {
+		return fmt.Errorf("keep version %d of document %s: %w", previous.Version, d.Key(), err)
+	}
+	trim(tx, h, versionsPerCommit, func() bool { return keep.exceeded(h, tx.Now()) })
 	if d.Command == model.DocumentPackages {
 		if h.Dates, err = putPackageDates(tx, d, value); err != nil {
 			return fmt.Errorf("date the packages of host %s: %w", d.HostID, err)

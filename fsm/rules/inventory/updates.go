@@ -57,25 +57,25 @@ func CountUpdates(r state.Reader, hostID string) (counts model.HostUpdates, repo
 
 // UpdatesAt returns the document updates as a host had reported it at a time. Its Error says why it may be incomplete or missing.
 func UpdatesAt(r state.Reader, hostID string, at time.Time) patch.Updates {
-	all := Versions(r, hostID, model.DocumentUpdates)
-	for i, v := range slices.Backward(all) {
-		if v.At.After(at) {
+	oldest := 0
+	for v := range Versions(r, hostID, model.DocumentUpdates) {
+		if oldest = v.Version; v.At.After(at) {
 			continue
 		}
 		d, _ := Get(r, hostID, model.DocumentUpdates) // it has versions
-		content, _ := state.Content(r, d.OrgID, v.Digest)
+		content, unread := Content(r, hostID, model.DocumentUpdates, v.Version)
 		u, err := patch.ParseUpdates(content)
-		switch {
+		switch err = cmp.Or(unread, err); {
 		case err != nil:
 			return patch.Updates{Error: "its document cannot be read: " + err.Error()}
 		case isOld(u.Refreshed, v.At, at):
 			u.Error = cmp.Or(u.Error, patch.OldIndex)
-		case i == len(all)-1 && !d.Checked.At.After(at) && d.Error != patch.OldIndex:
+		case v.Version == d.Latest.Version && !d.Checked.At.After(at) && d.Error != patch.OldIndex:
 			u.Error = cmp.Or(u.Error, d.Error)
 		}
 		return u
 	}
-	if len(all) > 0 && all[0].Version > 1 {
+	if oldest > 1 {
 		return patch.Updates{Error: "the version of its document from the time of the plan is no longer kept"}
 	}
 	return patch.Updates{Error: "its agent had not reported any"}

@@ -64,6 +64,8 @@ func dependentsByTable() map[string][]dependents {
 	add(true, string(model.LevelEnvironment), &model.DiscoveryRow{})
 	add(false, org, &model.RunRow{}, &model.DesignRow{})
 	add(false, (*model.RunRow)(nil).Table(), &model.RunAnswers{})
+	add(false, org, &model.DocumentHistory{})
+	add(false, (*model.DocumentHistory)(nil).Table(), &model.DocumentVersionRow{})
 	add(false, org, &model.MachineTimeline{}, &model.SiteRow{}, &model.HostSessionRow{}, &model.StoredRequestRow{})
 	add(false, org, deferred, &model.RolloutRow{}, &model.PipelineRunRow{})
 	add(false, (*model.RolloutRow)(nil).Table(), &model.ExecutionRow{}, &model.RolloutHostRow{})

@@ -133,7 +133,6 @@ func deleteInstanceRows(tx *state.Tx, hostID string) {
 		state.Delete[model.ComplianceRow](tx, k)
 	}
 	for _, k := range state.Keys[model.DocumentRow](tx, model.ObjectsOf(hostID)) {
-		state.Delete[model.DocumentHistory](tx, k)
 		state.Delete[model.DocumentRow](tx, k)
 	}
 	state.Delete[model.InstanceRow](tx, hostID)

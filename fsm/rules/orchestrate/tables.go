@@ -49,6 +49,7 @@ func tables() []state.TableDef {
 		internal(sealed, state.TableOptions[model.DocumentRow]{Sealed: func(_ state.Reader, d *model.DocumentRow) string { return d.OrgID }}),
 		internal(sealed, onDisk(state.TableOptions[model.DocumentHistory]{Sealed: func(_ state.Reader, h *model.DocumentHistory) string { return h.OrgID }})),
 		internal(sealed, state.TableOptions[model.FactsRow]{Sealed: func(_ state.Reader, f *model.FactsRow) string { return f.OrgID }}),
+		internal(sealed, onDisk(state.TableOptions[model.DocumentVersionRow]{Sealed: func(_ state.Reader, v *model.DocumentVersionRow) string { return v.OrgID }})),
 		internal(sealed, state.TableOptions[model.HypervisorRow]{Sealed: func(_ state.Reader, h *model.HypervisorRow) string { return h.OrgID }}),
 		internal(sealed, onDisk(state.TableOptions[model.RunAnswers]{Sealed: func(_ state.Reader, a *model.RunAnswers) string { return a.OrgID }})),
 		define(sealed, state.TableOptions[model.RunRow]{
