@@ -125,7 +125,7 @@ func TestListOfChangesFiltersPagesAndForgets(t *testing.T) {
 	expect("state=open", edit)
 	w.play([]exchange{{"GET", waveEnv + "/hosts/h01/timeline?kind=edit", "", 200, setting + `: (none) -\u003e \"81\""`}})
 	w.Advance(100 * 24 * time.Hour)
-	if _, _, err := rollout.DeleteOld(t.Context(), w.db); err != nil {
+	if _, _, err := new(rollout.Cleaner).DeleteOld(t.Context(), w.db); err != nil {
 		t.Fatal(err)
 	}
 	expect("", edit)

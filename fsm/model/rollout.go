@@ -2,6 +2,7 @@ package model
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"time"
 )
@@ -104,9 +105,9 @@ func (*RolloutRow) Table() string { return "rollout" }
 // Key returns RolloutKey.
 func (r *RolloutRow) Key() string { return RolloutKey(r.OrgID, r.ID) }
 
-// Ranges returns the rollouts of the organization, and the active ones.
+// Ranges returns the rollouts of the organization, its place among them, and the active ones.
 func (r *RolloutRow) Ranges() []string {
-	ranges := []string{ObjectsOf(r.OrgID)}
+	ranges := []string{ObjectsOf(r.OrgID), RolloutsByPosition(r.OrgID) + r.Position()}
 	if r.Active {
 		ranges = append(ranges, ActiveRollouts, ActiveRolloutsOf(r.OrgID))
 	}
@@ -115,6 +116,12 @@ func (r *RolloutRow) Ranges() []string {
 	}
 	return ranges
 }
+
+// Position returns a string by which rollouts sort, the newest first.
+func (r *RolloutRow) Position() string { return fmt.Sprintf("%016x%s", ^uint64(r.Created.UnixNano()), r.ID) }
+
+// RolloutsByPosition returns what precedes the position in the name of a rollout's own range.
+func RolloutsByPosition(orgID string) string { return "position/" + orgID + "/" }
 
 // Parent returns the organization.
 func (r *RolloutRow) Parent() (table, key string) { return "organization", r.OrgID }
@@ -183,19 +190,19 @@ func (*RolloutHostRow) Table() string { return "rollouthost" }
 // Key returns RolloutHostKey.
 func (h *RolloutHostRow) Key() string { return RolloutHostKey(h.Rollout, h.HostID) }
 
-// Ranges returns the hosts of the rollout, those of all rollouts that have not ended, and the running ones of the environment.
+// Ranges returns the hosts of the rollout, those of the organization that have not ended, and the running ones of the environment.
 func (h *RolloutHostRow) Ranges() []string {
 	if h.State == RolloutRunning {
-		return []string{ObjectsOf(h.Rollout), OpenRolloutHosts, RunningIn(h.EnvID)}
+		return []string{ObjectsOf(h.Rollout), OpenRolloutHostsOf(h.OrgID), RunningIn(h.EnvID)}
 	}
 	if h.State.Open() {
-		return []string{ObjectsOf(h.Rollout), OpenRolloutHosts}
+		return []string{ObjectsOf(h.Rollout), OpenRolloutHostsOf(h.OrgID)}
 	}
 	return []string{ObjectsOf(h.Rollout)}
 }
 
-// OpenRolloutHosts is the range of the hosts that have not ended, in all rollouts.
-const OpenRolloutHosts = "open"
+// OpenRolloutHostsOf returns the range of the hosts that have not ended, in all rollouts of an organization.
+func OpenRolloutHostsOf(orgID string) string { return "open/" + orgID }
 
 // Parent returns the rollout.
 func (h *RolloutHostRow) Parent() (table, key string) { return "rollout", h.Rollout }

@@ -72,7 +72,7 @@ func tables() []state.TableDef {
 		internal(sealed, state.TableOptions[model.OrgKey]{Sealed: func(_ state.Reader, k *model.OrgKey) string { return k.OrgID }}),
 		internal(sealed, state.TableOptions[model.DeferredPlan]{Sealed: func(_ state.Reader, p *model.DeferredPlan) string { return p.OrgID }}),
 		internal(sealed, onDisk(state.TableOptions[model.RolloutRow]{Event: rolloutEvent, Sealed: func(_ state.Reader, r *model.RolloutRow) string { return r.OrgID }}, model.ActiveRollouts)),
-		internal(sealed, onDisk(state.TableOptions[model.RolloutHostRow]{Sealed: func(_ state.Reader, h *model.RolloutHostRow) string { return h.OrgID }}, model.OpenRolloutHosts)),
+		internal(sealed, onDisk(state.TableOptions[model.RolloutHostRow]{Sealed: func(_ state.Reader, h *model.RolloutHostRow) string { return h.OrgID }}, model.OpenRolloutHostsOf(""))),
 		internal(sealed, onDisk(state.TableOptions[model.ExecutionRow]{Sealed: func(_ state.Reader, e *model.ExecutionRow) string { return e.OrgID }}, model.OpenExecutions)),
 		internal(sealed, onDisk(state.TableOptions[model.PipelineRunRow]{Sealed: func(_ state.Reader, p *model.PipelineRunRow) string { return p.OrgID }}, model.ActiveRollouts)),
 		internal(sealed, state.TableOptions[model.AppliedRow]{Sealed: func(_ state.Reader, a *model.AppliedRow) string { return a.OrgID }}),

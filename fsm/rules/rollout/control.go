@@ -1,6 +1,8 @@
 package rollout
 
 import (
+	"iter"
+	"path"
 	"slices"
 	"strings"
 	"time"
@@ -108,13 +110,38 @@ func StateOf(r state.Reader, orgID, id string) model.RolloutState {
 // ListOpen returns the rollouts of all organizations in which work remains, the oldest of each first.
 func ListOpen(r state.Reader) (open []*model.RolloutRow) {
 	for _, org := range lookup.Organizations(r) {
-		for _, ro := range slices.Backward(newestFirst(state.List[model.RolloutRow](r, model.ObjectsOf(org.ID)))) {
+		for _, ro := range slices.Backward(mayBeOpen(r, org.ID)) {
 			if load(r, ro).state().Open() {
 				open = append(open, ro)
 			}
 		}
 	}
 	return open
+}
+
+// mayBeOpen returns the rollouts of an organization that are active, or have a host or a deferred plan that has not ended, the newest
+// first. It reads no other rollouts.
+func mayBeOpen(r state.Reader, orgID string) (rollouts []*model.RolloutRow) {
+	keys := state.Keys[model.RolloutRow](r, model.ActiveRolloutsOf(orgID))
+	for _, host := range state.Keys[model.RolloutHostRow](r, model.OpenRolloutHostsOf(orgID)) {
+		keys = append(keys, path.Dir(host))
+	}
+	for _, p := range state.List[model.DeferredPlan](r, model.DeferredPlansOf(orgID)) {
+		keys = append(keys, p.Rollout)
+	}
+	slices.Sort(keys)
+	for _, key := range slices.Compact(keys) {
+		if ro, ok := state.Get[model.RolloutRow](r, key); ok {
+			rollouts = append(rollouts, ro)
+		}
+	}
+	slices.SortFunc(rollouts, func(a, b *model.RolloutRow) int { return strings.Compare(a.Position(), b.Position()) })
+	return rollouts
+}
+
+// newest yields the rollouts of an organization after a position, or all for "", the newest first.
+func newest(r state.Reader, orgID, after string) iter.Seq[*model.RolloutRow] {
+	return state.InOrder[model.RolloutRow](r, model.ObjectsOf(orgID), model.RolloutsByPosition(orgID), after)
 }
 
 // verbs returns what can be done with the rollout now.

@@ -214,10 +214,15 @@ type Filter struct {
 
 // List returns up to limit rollouts after a position, the newest first. last is the position of the last one if there are more.
 func (v Viewer) List(f Filter, after string, limit int) (docs []model.Rollout, last string) {
-	rollouts := newestFirst(state.List[model.RolloutRow](v.State, model.ObjectsOf(v.OrgID)))
-	for _, ro := range rollouts {
-		inTime := !ro.Created.Before(f.Since) && (f.Until.IsZero() || ro.Created.Before(f.Until))
-		if !inTime || f.Actor != "" && ro.Actor != f.Actor || after != "" && position(ro) >= after {
+	rollouts := newest(v.State, v.OrgID, after)
+	if f.State == StateOpen || f.State != "" && f.State.Open() {
+		rollouts = slices.Values(mayBeOpen(v.State, v.OrgID))
+	}
+	for ro := range rollouts {
+		if ro.Created.Before(f.Since) {
+			break
+		}
+		if !f.Until.IsZero() && !ro.Created.Before(f.Until) || f.Actor != "" && ro.Actor != f.Actor || after != "" && ro.Position() <= after {
 			continue
 		}
 		all := v.load(ro)
@@ -231,13 +236,9 @@ func (v Viewer) List(f Filter, after string, limit int) (docs []model.Rollout, l
 		if len(docs) == limit {
 			return docs, last
 		}
-		docs, last = append(docs, v.describe(all, s)), position(ro)
+		docs, last = append(docs, v.describe(all, s)), ro.Position()
 	}
 	return docs, ""
-}
-
-func position(ro *model.RolloutRow) string {
-	return fmt.Sprintf("%020d%s", ro.Created.UnixNano(), ro.ID)
 }
 
 func newestFirst(rollouts []*model.RolloutRow) []*model.RolloutRow {

@@ -142,12 +142,13 @@ func TestOutputIsMaskedBoundedAndDeleted(t *testing.T) {
 	if !strings.HasSuffix(g[1].Output, `\r\x1b[2J\u202e`+"\n") || strings.Contains(g[1].Output, "s3cret") {
 		t.Errorf("the output is %q", g[1].Output)
 	}
+	var cleaner rollout.Cleaner
 	for _, c := range []struct {
 		days int
 		want string
 	}{{6, "2J"}, {2, "deleted after 7 days"}, {90, ""}} {
 		s.Advance(time.Duration(c.days) * 24 * time.Hour)
-		_, _, err := rollout.DeleteOld(t.Context(), s.DB)
+		_, _, err := cleaner.DeleteOld(t.Context(), s.DB)
 		if s.Must(err); c.want != "" {
 			s.ExpectJSON(outputOf(s, id), c.want)
 		}

@@ -101,15 +101,21 @@ func (v Viewer) results(s status, row *model.RolloutHostRow, executions []*model
 	return groups
 }
 
-// deleteOldOutput deletes the output of the executions that have ended long ago.
-func deleteOldOutput(ctx context.Context, store orchestrate.Store, view *state.View) error {
-	old := slices.DeleteFunc(state.List[model.ExecutionRow](view, model.ExecutionsWithOutput), func(e *model.ExecutionRow) bool {
-		return view.Now().Sub(e.Ended) < keptOutputAge
+// deleteOldOutput deletes the output of the executions that have ended long ago. It returns when the next is due.
+func deleteOldOutput(ctx context.Context, store orchestrate.Store, view *state.View) (due time.Time, err error) {
+	oldest := view.Now()
+	old := slices.DeleteFunc(state.Keys[model.ExecutionRow](view, model.ExecutionsWithOutput), func(key string) bool {
+		e, _ := state.Get[model.ExecutionRow](view, key)
+		kept := view.Now().Sub(e.Ended) < keptOutputAge
+		if kept && e.Ended.Before(oldest) {
+			oldest = e.Ended
+		}
+		return kept
 	})
 	for some := range slices.Chunk(old, commitRows) {
 		err := store.Update(ctx, func(tx *state.Tx) error {
-			for _, found := range some {
-				if e, ok := state.Edit[model.ExecutionRow](tx, found.Key()); ok && e.ID == found.ID {
+			for _, key := range some {
+				if e, ok := state.Edit[model.ExecutionRow](tx, key); ok && e.Done && view.Now().Sub(e.Ended) >= keptOutputAge {
 					e.Output = ""
 					if err := state.Put(tx, e); err != nil {
 						return err
@@ -119,8 +125,8 @@ func deleteOldOutput(ctx context.Context, store orchestrate.Store, view *state.V
 			return nil
 		})
 		if err != nil {
-			return fmt.Errorf("delete old output: %w", err)
+			return due, fmt.Errorf("delete old output: %w", err)
 		}
 	}
-	return nil
+	return oldest.Add(keptOutputAge), nil
 }

@@ -162,12 +162,15 @@ func failStep(tx *state.Tx, run *model.PipelineRunRow, why string) error {
 	return notify.Organization(tx, model.NoticeError, run.OrgID, "pipeline "+run.Name, "run "+run.ID+" has stopped at step "+step.Name+": "+step.Error)
 }
 
-// deleteOldPipelineRuns deletes the runs of an organization's pipelines that have ended and are too old or too many.
-func deleteOldPipelineRuns(ctx context.Context, store orchestrate.Store, view *state.View, orgID string) error {
+// deleteOldPipelineRuns deletes the runs of an organization's pipelines that have ended and are too old or too many. It returns when the
+// next is too old, or zero.
+func deleteOldPipelineRuns(ctx context.Context, store orchestrate.Store, view *state.View, orgID string) (due time.Time, err error) {
 	var old []string
 	for i, run := range newestRunsFirst(state.List[model.PipelineRunRow](view, model.ObjectsOf(orgID))) {
 		if run.Outcome != "" && (i >= keptPipelineRuns || view.Now().Sub(run.Created) >= keptAge) {
 			old = append(old, run.Key())
+		} else {
+			due = run.Created.Add(keptAge)
 		}
 	}
 	for some := range slices.Chunk(old, commitRows) {
@@ -178,8 +181,8 @@ func deleteOldPipelineRuns(ctx context.Context, store orchestrate.Store, view *s
 			return nil
 		})
 		if err != nil {
-			return fmt.Errorf("delete old runs of pipelines: %w", err)
+			return due, fmt.Errorf("delete old runs of pipelines: %w", err)
 		}
 	}
-	return nil
+	return due, nil
 }

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -21,39 +20,84 @@ const (
 	cleanEvery   = 10 * time.Minute
 )
 
+// Cleaner deletes what is no longer kept of rollouts. It reads those of an organization again only if they have changed, or one has
+// reached an age. The zero value is ready. It is for one term of leadership, and not safe for concurrent use.
+type Cleaner struct {
+	at        state.Position       // of the last call
+	due       map[string]time.Time // by organization: when something of a rollout is to be deleted
+	outputDue time.Time
+}
+
 // DeleteOld deletes the rollouts that have ended and are too old or too many. It returns how many, and when to call it again.
-func DeleteOld(ctx context.Context, store orchestrate.Store) (deleted int, next time.Duration, err error) {
+func (c *Cleaner) DeleteOld(ctx context.Context, store orchestrate.Store) (deleted int, next time.Duration, err error) {
 	view, err := store.View(ctx)
 	if err != nil {
 		return 0, 0, err
 	}
-	if err := deleteOldOutput(ctx, store, view); err != nil {
-		return 0, 0, err
-	}
-	for _, org := range lookup.Organizations(view) {
-		if err := deleteOldUndos(ctx, store, view, org.ID); err != nil {
-			return deleted, 0, err
-		}
-		if err := deleteOldPipelineRuns(ctx, store, view, org.ID); err != nil {
-			return deleted, 0, err
-		}
-		hosts := 0 // in newer rollouts
-		for i, ro := range newestFirst(state.List[model.RolloutRow](view, model.ObjectsOf(org.ID))) {
-			kept := i < keptRollouts && hosts < keptHosts && view.Now().Sub(ro.Created) < keptAge
-			hosts += len(state.Keys[model.RolloutHostRow](view, model.ObjectsOf(ro.Key())))
-			successor, replaced := state.Get[model.RolloutRow](view, model.RolloutKey(org.ID, ro.ReplacedBy))
-			if kept || replaced && successor.Active || load(view, ro).state().Open() {
-				continue
-			}
-			for more := true; more; {
-				if err := store.Update(ctx, func(tx *state.Tx) error { more = deleteSome(tx, ro.Key()); return nil }); err != nil {
-					return deleted, 0, fmt.Errorf("delete rollout %s: %w", ro.Key(), err)
-				}
-			}
-			deleted++
+	if !view.Now().Before(c.outputDue) {
+		if c.outputDue, err = deleteOldOutput(ctx, store, view); err != nil {
+			return 0, 0, err
 		}
 	}
+	changed, due := view.DifferenceFrom(c.at), map[string]time.Time{}
+	for _, orgID := range state.Keys[model.OrganizationRow](view, model.AllOrganizations) {
+		at, has := c.due[orgID]
+		all := model.ObjectsOf(orgID)
+		if has && !view.Now().Before(at) || state.RangeChanged[model.RolloutRow](changed, all) || state.RangeChanged[model.PipelineRunRow](changed, all) {
+			var n int
+			n, at, err = deleteOldOf(ctx, store, view, orgID)
+			if deleted += n; err != nil {
+				return deleted, 0, err
+			}
+		}
+		if !at.IsZero() {
+			due[orgID] = at
+		}
+	}
+	c.at, c.due = view.Position(), due
 	return deleted, cleanEvery, nil
+}
+
+// deleteOldOf deletes the old rollouts of an organization, and the earlier descriptions of all but its recent edits. It returns the
+// number of deleted rollouts, and when the next is due, or zero.
+func deleteOldOf(ctx context.Context, store orchestrate.Store, view *state.View, orgID string) (deleted int, due time.Time, err error) {
+	if due, err = deleteOldPipelineRuns(ctx, store, view, orgID); err != nil {
+		return 0, due, err
+	}
+	dueAt := func(t time.Time) {
+		if due.IsZero() || t.Before(due) {
+			due = t
+		}
+	}
+	rollouts, hosts, undos := 0, 0, 0 // newer ones
+	for ro := range newest(view, orgID, "") {
+		if ro.Edit != nil && ro.Edit.Undo != "" && !ro.Active {
+			if undos++; undos <= keptUndos && view.Now().Sub(ro.Created) < keptUndoAge {
+				dueAt(ro.Created.Add(keptUndoAge))
+			} else if err := deleteUndo(ctx, store, ro.Key()); err != nil {
+				return deleted, due, err
+			}
+		}
+		kept := rollouts < keptRollouts && hosts < keptHosts && view.Now().Sub(ro.Created) < keptAge
+		if rollouts++; kept {
+			hosts += len(state.Keys[model.RolloutHostRow](view, model.ObjectsOf(ro.Key())))
+			if dueAt(ro.Created.Add(keptAge)); planning(view, ro) { // it will have more hosts
+				dueAt(view.Now())
+			}
+			continue
+		}
+		if successor, replaced := state.Get[model.RolloutRow](view, model.RolloutKey(orgID, ro.ReplacedBy)); replaced && successor.Active || load(view, ro).state().Open() {
+			dueAt(view.Now())
+			continue
+		}
+		for more := true; more; {
+			if err := store.Update(ctx, func(tx *state.Tx) error { more = deleteSome(tx, ro.Key()); return nil }); err != nil {
+				return deleted, due, fmt.Errorf("delete rollout %s: %w", ro.Key(), err)
+			}
+		}
+		deleted++
+	}
+	return deleted, due, nil
 }
 
 // deleteSome deletes hosts of a rollout, and with the last the rollout. It reports whether more are left.
@@ -78,27 +122,17 @@ func deleteSome(tx *state.Tx, key string) bool {
 	return false
 }
 
-// deleteOldUndos deletes the earlier descriptions of all but the recent edits of an organization.
-func deleteOldUndos(ctx context.Context, store orchestrate.Store, view *state.View, orgID string) error {
-	newer := 0
-	for _, found := range newestFirst(state.List[model.RolloutRow](view, model.ObjectsOf(orgID))) {
-		if found.Edit == nil || found.Edit.Undo == "" || found.Active {
-			continue
+func deleteUndo(ctx context.Context, store orchestrate.Store, key string) error {
+	err := store.Update(ctx, func(tx *state.Tx) error {
+		ro, ok := state.Edit[model.RolloutRow](tx, key)
+		if !ok {
+			return nil
 		}
-		if newer++; newer <= keptUndos && view.Now().Sub(found.Created) < keptUndoAge {
-			continue
-		}
-		err := store.Update(ctx, func(tx *state.Tx) error {
-			ro, ok := state.Edit[model.RolloutRow](tx, found.Key())
-			if !ok {
-				return nil
-			}
-			ro.Edit.Undo = ""
-			return state.Put(tx, ro)
-		})
-		if err != nil {
-			return fmt.Errorf("delete the undo of rollout %s: %w", found.Key(), err)
-		}
+		ro.Edit.Undo = ""
+		return state.Put(tx, ro)
+	})
+	if err != nil {
+		return fmt.Errorf("delete the undo of rollout %s: %w", key, err)
 	}
 	return nil
 }

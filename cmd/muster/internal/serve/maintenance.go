@@ -47,6 +47,25 @@ func (d *duties) cleanChanges(ctx context.Context, lead *cluster.Lead) error {
 	}
 }
 
+// historyAfter is how long a new leader reads no history, so that it serves agents and requests first.
+const historyAfter = 5 * time.Minute
+
+// later returns a duty that begins after historyAfter.
+func later(duty cluster.Duty) cluster.Duty {
+	return func(ctx context.Context, lead *cluster.Lead) error {
+		select {
+		case <-time.After(historyAfter):
+			return duty(ctx, lead)
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+func (d *duties) cleanRollouts(ctx context.Context, lead *cluster.Lead) error {
+	return d.repeat(new(rollout.Cleaner).DeleteOld, "deleted old rollouts")(ctx, lead)
+}
+
 // webhooks delivers events to webhooks and notices to notification channels.
 func (d *duties) webhooks(ctx context.Context, lead *cluster.Lead) error {
 	allow, err := d.cfg.webhookNetworks()
