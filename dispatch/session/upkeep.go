@@ -136,8 +136,8 @@ func (r *Relay) expireRows(ctx context.Context, view *state.View, now time.Time)
 		_, ok := members[node]
 		return !ok
 	}
-	for _, row := range state.List[model.HostSessionRow](view, model.AllHostSessions) {
-		switch {
+	for _, id := range state.Keys[model.HostSessionRow](view, model.AllHostSessions) {
+		switch row, _ := state.Get[model.HostSessionRow](view, id); {
 		case ctx.Err() != nil:
 			return
 		case !row.Ended.IsZero() && now.Sub(row.Ended) > keepFor:

@@ -79,8 +79,15 @@ func (o *OrganizationRow) Ranges() []string {
 	if o.Deleting != nil {
 		return []string{AllDeleting}
 	}
-	return []string{AllOrganizations, OrganizationNamed(o.Name), OrganizationOfAccess(o.AccessKey)}
+	all := []string{AllOrganizations, OrganizationNamed(o.Name), OrganizationOfAccess(o.AccessKey)}
+	if o.Importing != nil {
+		return append(all, AllImporting)
+	}
+	return all
 }
+
+// AllImporting is the range of the organizations that are being imported.
+const AllImporting = "importing"
 
 // Parent returns none.
 func (*OrganizationRow) Parent() (table, key string) { return "", "" }

@@ -77,8 +77,19 @@ func (r *txReader) unique(table, rng string) *record {
 
 func (r *txReader) keys(table, rng string) []string {
 	r.track(ReadMembers, table, rng)
-	keys := r.tx.base.keys(table, rng)
-	written := r.writtenIn(table, rng)
+	return withWrites(r.tx.base.keys(table, rng), r.writtenIn(table, rng), rng)
+}
+
+// FirstKeys is RowKeys for the first n keys. It does not read the others.
+func FirstKeys(tx *Tx, table, rng string, n int) []string {
+	tx.track(ReadMembers, table, rng)
+	written := tx.writtenIn(table, rng)
+	keys := withWrites(tx.base.firstKeys(table, rng, n+len(written)), written, rng)
+	return keys[:min(len(keys), n)]
+}
+
+// withWrites returns the sorted keys of a range after the writes in it.
+func withWrites(keys []string, written map[string]*pending, rng string) []string {
 	if len(written) == 0 {
 		return keys
 	}

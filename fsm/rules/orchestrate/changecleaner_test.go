@@ -294,3 +294,32 @@ func TestCleanerAndListsReadOnlyTheChangesThatTheyNeed(t *testing.T) {
 		t.Errorf("the last %d changes: %+v", len(last), cost)
 	}
 }
+
+func TestDeletionAtOnceDoesNotLoadAllHistory(t *testing.T) {
+	t.Parallel()
+	const changes, perCommit = 30_000, 500
+	w := rulestest.New(t)
+	var host string
+	w.Do(func(tx *state.Tx) error {
+		h, err := orchestrate.CreateHost(tx, w.Org, w.Env, model.Host{Name: "web1"})
+		if err == nil {
+			host = h.ID
+		}
+		return err
+	})
+	for first := 0; first < changes; first += perCommit {
+		w.Do(func(tx *state.Tx) error {
+			tx.AllowLarge()
+			for num := first; num < first+perCommit; num++ {
+				w.Must(state.Put(tx, &model.Change{ID: model.NewID(), OrgID: w.Org, HostID: host, OrderNum: num, Done: true}))
+			}
+			return nil
+		})
+	}
+	tx := state.DryRun(w.DB.Local(), "")
+	tx.AllowLarge()
+	w.Must(orchestrate.DeleteOrganization(tx, w.Org))
+	if left := len(state.Keys[model.Change](tx, model.ChangesOf(host))); left == 0 || model.CodeOf(tx.CheckSize()) != model.TooLarge {
+		t.Errorf("%d changes were not loaded, and the commit gets %v", left, tx.CheckSize())
+	}
+}

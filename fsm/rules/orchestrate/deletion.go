@@ -15,6 +15,16 @@ type deletion struct {
 	tx    *state.Tx
 	left  int                     // rows and ranges that may still be visited; below 0 the limit is reached
 	below map[string][]dependents // by the owner's table
+	past  int                     // rows of history that it has deleted
+}
+
+// maxPastRows is a number of rows whose deletion fits no commit. A deletion without a limit leaves out the history beyond it, which may be
+// millions of rows: its transaction is refused as too large in any case, or is a dry run.
+const maxPastRows = state.MaxLargeCommit / 32
+
+// isHistory reports whether the rows of a table pile up with time.
+func isHistory(table string) bool {
+	return slices.Contains([]string{"change", "rollout", "rollouthost", "execution", "run", "runanswers", "documenthistory", "documentversion"}, table)
 }
 
 // dependents is a table whose rows belong to those of another.
@@ -28,7 +38,9 @@ func newDeletion(tx *state.Tx, most int) *deletion {
 }
 
 // deleteRow deletes a row with its dependents.
-func deleteRow(tx *state.Tx, row state.Row) { newDeletion(tx, math.MaxInt).row(row.Table(), row.Key()) }
+func deleteRow(tx *state.Tx, row state.Row) {
+	newDeletion(tx, math.MaxInt32).row(row.Table(), row.Key())
+}
 
 // dependentsByTable returns what is deleted with a row of each table, in this order. Object types are deleted in the reverse order of their
 // creation.
@@ -120,11 +132,17 @@ func (d *deletion) rows(table, rng string) {
 	if !d.step() {
 		return
 	}
-	for _, key := range state.RowKeys(d.tx, table, rng) {
-		if d.stopped() {
+	history := isHistory(table)
+	if history && d.past > maxPastRows {
+		return
+	}
+	for _, key := range state.FirstKeys(d.tx, table, rng, d.left+1) {
+		if d.stopped() || history && d.past > maxPastRows {
 			return
 		}
-		d.row(table, key)
+		if d.row(table, key); history {
+			d.past++
+		}
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"maps"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
@@ -146,9 +147,25 @@ type HostLister struct {
 
 // listerState is what a HostLister knows of one organization.
 type listerState struct {
-	index   uint64    // of the view of the last check
 	next    time.Time // before which there is no check
 	differs map[string]listChange
+	settled atomic.Pointer[settledLists] // set by a check that has found nothing to do; Step owns it from then on
+}
+
+// settledLists says from what the lists of an organization were computed when they were right.
+type settledLists struct {
+	at        state.Position
+	dependsOn state.Dependencies
+}
+
+// isSettled reports whether the lists are known to be right in a view.
+func (s *listerState) isSettled(view *state.View) bool {
+	settled := s.settled.Load()
+	if settled == nil || settled.at != view.Position() && view.DifferenceFrom(settled.at).Affects(settled.dependsOn) {
+		return false
+	}
+	settled.at = view.Position()
+	return true
 }
 
 // listChange is a value of a list that is not stored yet.
@@ -194,6 +211,9 @@ func (l *HostLister) Step(ctx context.Context) (err error) {
 	})
 	for id := range orgs {
 		s, _ := l.orgs.LoadOrStore(id, &listerState{})
+		if s.(*listerState).isSettled(view) {
+			continue
+		}
 		if failure := l.slow.Do(id, func() error { return l.check(ctx, view, id, s.(*listerState)) }); !errors.Is(failure, limits.ErrPending) {
 			err = errors.Join(err, failure)
 		}
@@ -204,15 +224,16 @@ func (l *HostLister) Step(ctx context.Context) (err error) {
 // check compares the lists of an organization with its hosts.
 func (l *HostLister) check(ctx context.Context, view *state.View, orgID string, s *listerState) error {
 	now, began := view.Now(), time.Now()
-	if s.index == view.Index() && len(s.differs) == 0 || now.Before(s.next) || !lookup.OrgKept(view, orgID) || isImporting(view, orgID) {
+	if s.settled.Store(nil); now.Before(s.next) || !lookup.OrgKept(view, orgID) || isImporting(view, orgID) {
 		return nil
 	}
 	differs, due, values := map[string]listChange{}, map[string]json.RawMessage{}, map[string]json.RawMessage{}
-	rows := hostLists(view, orgID)
+	ws := state.NewWatchSet()
+	rows := hostLists(view.Watched(ws), orgID)
 	for _, row := range rows {
 		value, known := values[row.Hosts]
 		if !known {
-			value, _ = listHosts(view, orgID, row.Name, row.Hosts) // update reports the error
+			value, _ = listHosts(view.Watched(ws), orgID, row.Name, row.Hosts) // update reports the error
 			values[row.Hosts] = value
 		}
 		if bytes.Equal(value, row.Value) && row.Problem == "" {
@@ -229,8 +250,11 @@ func (l *HostLister) check(ctx context.Context, view *state.View, orgID string, 
 			due[row.ID] = value
 		}
 	}
+	if len(differs) == 0 {
+		s.settled.Store(&settledLists{view.Position(), ws.Take()})
+	}
 	maps.DeleteFunc(differs, func(id string, _ listChange) bool { _, ok := due[id]; return ok })
-	s.index, s.differs = view.Index(), differs
+	s.differs = differs
 	if took := time.Since(began); l.slow != nil { // an organization gets a small share of the leader's time
 		s.next = now.Add(20 * took)
 	}
@@ -238,7 +262,6 @@ func (l *HostLister) check(ctx context.Context, view *state.View, orgID string, 
 		if _, ok := due[row.ID]; !ok {
 			continue
 		}
-		s.index = 0 // if it is refused without a write, it is tried again
 		if err := l.update(ctx, row.Key()); err != nil {
 			return fmt.Errorf("update the list of hosts %s: %w", row.Key(), err)
 		}

@@ -231,3 +231,15 @@ func TestMachineJoinsNoRoleOrListByTheNameOfAHost(t *testing.T) {
 		s.Do(enrolAs(token, name))
 	}
 }
+
+func TestListsAreNotComputedAgainForAnotherOrganization(t *testing.T) {
+	s := newListSite(t, `"description": "balancer"`)
+	step := func() { s.Must(s.duty.Step(t.Context())) }
+	if cost := s.DB.Measure(step); cost.Reads["host"] == 0 {
+		t.Fatalf("the first check: %+v", cost)
+	}
+	s.OtherOrganization()
+	if cost := s.DB.Measure(step); cost.Reads["host"] != 0 {
+		t.Errorf("after a write of another organization: %+v", cost)
+	}
+}

@@ -91,8 +91,8 @@ func DeleteAbandonedImports(ctx context.Context, s Store) (dropped int, next tim
 	if err != nil {
 		return 0, 0, err
 	}
-	for _, o := range state.List[model.OrganizationRow](view, model.AllOrganizations) {
-		if o.Importing == nil || view.Now().Sub(o.Importing.Seen) < importTimeout {
+	for _, o := range state.List[model.OrganizationRow](view, model.AllImporting) {
+		if view.Now().Sub(o.Importing.Seen) < importTimeout {
 			continue
 		}
 		for more := true; more; {

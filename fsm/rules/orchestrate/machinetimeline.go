@@ -85,7 +85,11 @@ func DeleteOldTimelines(ctx context.Context, s Store) (deleted int, next time.Du
 	if err != nil {
 		return 0, 0, err
 	}
-	ended := slices.Clone(state.List[model.MachineTimeline](view, model.EndedTimelines))
+	var ended []*model.MachineTimeline // without their entries
+	for _, key := range state.Keys[model.MachineTimeline](view, model.EndedTimelines) {
+		t, _ := state.Get[model.MachineTimeline](view, key)
+		ended = append(ended, &model.MachineTimeline{OrgID: t.OrgID, HostID: t.HostID, Ended: t.Ended})
+	}
 	slices.SortFunc(ended, func(a, b *model.MachineTimeline) int { return b.Ended.Compare(a.Ended) })
 	var old []*model.MachineTimeline
 	count := map[string]int{}
