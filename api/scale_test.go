@@ -2,10 +2,10 @@ package api_test
 
 import (
 	"fmt"
-	"net/http"
 	"strings"
 	"testing"
 
+	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/account"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
@@ -27,45 +27,42 @@ func (s *site) addOrganizations(first, end int) {
 	}
 }
 
-// costOf returns the cost of a request that must succeed, and the body of its response.
-func (s *site) costOf(path string, headers ...string) (statetest.Cost, string) {
-	s.t.Helper()
-	var got answer
-	cost := s.db.Measure(func() { got = s.raw("GET", path, "", headers...) })
-	if got.status != http.StatusOK {
-		s.t.Fatalf("GET %s: %d %s", path, got.status, got.body)
-	}
-	return cost, got.body
-}
-
-func TestRequestsCostAtMostLinearlyInOrganizations(t *testing.T) {
+// A request within an organization costs the same however many others there are. So does each request of a user who is not in them.
+func TestEveryReadCostsAtMostLinearlyInOrganizations(t *testing.T) {
 	t.Parallel()
-	const few = 40
-	s := newSite(t).seed()
-	s.user("bob", "users", "acme")
-	bob := []string{"Authorization", "Basic Ym9iOmJvYi1wYXNzd29yZA=="}
-	requests := []struct {
-		path    string
-		headers []string
-		growth  int // of the rows read, with four times as many organizations
-	}{
-		{"/organizations/", nil, 4}, {"/account", nil, 4}, {"/quotas/", nil, 4},
-		{"/organizations/", bob, 1}, {"/account", bob, 1},
-		{inAcme, nil, 1}, {inAcme + "/hosts", nil, 1}, {inAcme + "/rollouts", nil, 1}, {inAcme + "/metrics", nil, 1}, {inAcme + "/audit", nil, 1},
-	}
-	s.addOrganizations(0, few)
-	var before []int
-	for _, r := range requests {
-		cost, _ := s.costOf(r.path, r.headers...)
-		before = append(before, cost.Total)
-	}
-	s.addOrganizations(few, 4*few)
-	for i, r := range requests {
-		// The parameter keeps the response out of caches.
-		if cost, _ := s.costOf(r.path+"?consistency=stale", r.headers...); cost.Total > r.growth*before[i]+few/2 {
-			t.Errorf("GET %s as %v read %d rows, and with four times as many organizations %+v", r.path, r.headers, before[i], cost)
+	const few = 30
+	w := newTwoOrganizations(t)
+	creator := testCaller{role: "creator", headers: []string{"Authorization", basicAuth("admin", adminPassword)}}
+	rival := testCaller{role: "rival", headers: []string{"Authorization", basicAuth("r-organization-admin", callerPassword)}}
+	measure := func(f func(name string, growth int, cost statetest.Cost)) {
+		for _, r := range spec.Routes() {
+			if !r.Built() || r.Method != spec.GET {
+				continue
+			}
+			values := map[string]string{}
+			for _, name := range placeholders(r.Pattern) {
+				values[name], _ = w.acme.value(r, name)
+			}
+			ask := func(p testCaller, growth int) {
+				f(r.Pattern+" as "+p.role, growth, w.db.Measure(func() { w.askRoute(p, r, spec.Path(r.Pattern, values)) }))
+			}
+			if strings.Contains(r.Pattern, "{org}") {
+				ask(creator, 1)
+			} else {
+				ask(creator, 4)
+				ask(rival, 1)
+			}
 		}
 	}
+	w.addOrganizations(0, few)
+	before := map[string]int{}
+	measure(func(name string, _ int, cost statetest.Cost) { before[name] = max(before[name], cost.Total) })
+	w.addOrganizations(few, 4*few)
+	measure(func(name string, growth int, cost statetest.Cost) {
+		if cost.Total >= growth*before[name]+3*few {
+			t.Errorf("GET %s read %d rows, and with four times as many organizations %+v", name, before[name], cost)
+		}
+	})
 }
 
 // The list has the access keys of each organization, so each gets an audit record. They are too many for one commit.
@@ -75,8 +72,9 @@ func TestCreatorOfManyOrganizationsListsThem(t *testing.T) {
 	s := newSite(t)
 	s.addOrganizations(0, many)
 	logs := len(state.Logs(s.db.Local()))
-	cost, body := s.costOf("/organizations/")
-	if listed, audited := strings.Count(body, `"accessKey"`), len(state.Logs(s.db.Local()))-logs; listed != many || audited != many || cost.Commits < 2 {
+	var got answer
+	cost := s.db.Measure(func() { got = s.raw("GET", "/organizations/", "") })
+	if listed, audited := strings.Count(got.body, `"accessKey"`), len(state.Logs(s.db.Local()))-logs; listed != many || audited != many || cost.Commits < 2 {
 		t.Errorf("%d organizations are listed, and %d have an audit record, in %d commits", listed, audited, cost.Commits)
 	}
 }

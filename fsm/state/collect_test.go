@@ -291,7 +291,10 @@ func TestStaleTransactionKeepsNothingDeleted(t *testing.T) {
 
 // TestCollectionInSeveralSweeps has more contents than one sweep covers, so lists and their contents are in different sweeps.
 func TestCollectionInSeveralSweeps(t *testing.T) {
-	k := newContentStore(t)
+	o := diskOptions(t, 4<<10)
+	o.Tables = statetest.Tables(t, noteTable())
+	k := &contentStore{DB: statetest.NewOptions(t, o), t: t, now: time.Now()}
+	k.SetClock(func() time.Time { return k.now })
 	var kept, lost []string
 	update(t, k.DB, func(tx *state.Tx) (err error) {
 		kept, lost = nil, nil
@@ -309,6 +312,7 @@ func TestCollectionInSeveralSweeps(t *testing.T) {
 		}
 		return err
 	})
+	waitForDisk(t, k.DB)
 	collect := func(want state.Collected) {
 		t.Helper()
 		if got, err := state.CollectInSweepsForTest(t.Context(), k, k.Local(), keepFor, 16); err != nil || got != want {

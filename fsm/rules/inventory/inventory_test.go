@@ -144,7 +144,7 @@ func TestPackageDatesOutlastRetention(t *testing.T) {
 	for _, want := range []int{2, 1} {
 		f.now = f.now.Add(24*time.Hour - time.Minute)
 		f.must(CleanVersions(t.Context(), f, f.Local(), f.keep))
-		if all := Versions(f.Local(), "a", "packages"); len(all) != want {
+		if all := slices.Collect(Versions(f.Local(), "a", "packages")); len(all) != want {
 			t.Errorf("versions %v, want %d", all, want)
 		}
 	}
