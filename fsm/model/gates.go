@@ -232,4 +232,4 @@ func GateUseKey(envID, person string) string { return envID + "/" + person }
 func GatedIn(orgID string) string { return "gated/" + orgID }
 
 // RunningIn returns the range of the hosts of rollouts whose turn is running in an environment.
-func RunningIn(envID string) string { return OpenRolloutHosts + "/" + envID }
+func RunningIn(envID string) string { return OpenRolloutHostsOf("running/" + envID) }
