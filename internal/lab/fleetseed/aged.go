@@ -2,6 +2,7 @@ package fleetseed
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/ed25519"
 	"crypto/sha256"
@@ -38,7 +39,7 @@ func agedApplications() []string {
 // that change each week, an answer like Facter's each day, 2 changes a day, and a drift every 25 days.
 //
 // The hosts of the environment prod get their changes from settings, with rollouts and audit records. Those of staging get copies of
-// these changes with their own files and catalogs, which takes much less time.
+// these changes with their own files and catalogs, and of the earlier versions of documents. That takes a quarter of the time.
 type Aged struct {
 	store   *Offline
 	org     string
@@ -170,19 +171,22 @@ func (a *Aged) Day(ctx context.Context) error {
 			return fmt.Errorf("day %d: %w", a.day, err)
 		}
 	}
-	err := a.eachHost(ctx, 0, a.report)
+	err := a.eachHost(ctx, 0, a.planned, a.report)
+	if err == nil {
+		err = a.eachHost(ctx, a.planned, len(a.hosts), a.report)
+	}
 	a.day++
 	return err
 }
 
-// eachHost calls write for the hosts from first on, in concurrent transactions.
-func (a *Aged) eachHost(ctx context.Context, first int, write func(tx *state.Tx, i int) error) error {
+// eachHost calls write for the hosts from first up to end, in concurrent transactions.
+func (a *Aged) eachHost(ctx context.Context, first, end int, write func(tx *state.Tx, i int) error) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(runtime.GOMAXPROCS(0))
-	for from := first; from < len(a.hosts); from += 10 {
+	for from := first; from < end; from += 10 {
 		g.Go(func() error {
 			return a.store.Update(ctx, func(tx *state.Tx) (err error) {
-				for i := from; i < min(from+10, len(a.hosts)) && err == nil; i++ {
+				for i := from; i < min(from+10, end) && err == nil; i++ {
 					err = write(tx, i)
 				}
 				return err
@@ -222,7 +226,7 @@ func (a *Aged) changeSetting(ctx context.Context, n int) error {
 	if original.text, _ = state.Content(view, a.org, original.file); !bytes.Contains(original.text, []byte(original.host)) {
 		return fmt.Errorf("the first task of %q writes no file with the name of its host", change.Description)
 	}
-	return a.eachHost(ctx, a.planned, func(tx *state.Tx, i int) error { return original.copyTo(tx, a.hosts[i]) })
+	return a.eachHost(ctx, a.planned, len(a.hosts), func(tx *state.Tx, i int) error { return original.copyTo(tx, a.hosts[i]) })
 }
 
 // original is a change that is done, with what it refers to.
@@ -251,9 +255,15 @@ func (o original) copyTo(tx *state.Tx, h *model.HostRow) error {
 // report stores what the agent of a host reports in a day. A drift ends after a day.
 func (a *Aged) report(tx *state.Tx, i int) error {
 	h := a.hosts[i]
-	err := inventory.Put(tx, h, "facter", facterOf(i, a.day))
+	put := func(command string, valueOf func(host, version int) []byte, version int) error {
+		if i < a.planned || version == 0 {
+			return inventory.Put(tx, h, command, valueOf(i, version))
+		}
+		return copyVersion(tx, a.hosts[i%a.planned], h, command)
+	}
+	err := put("facter", facterOf, a.day)
 	if a.day%7 == 0 {
-		err = errors.Join(err, inventory.Put(tx, h, model.DocumentPackages, packagesOf(i, a.day/7)))
+		err = errors.Join(err, put(model.DocumentPackages, packagesOf, a.day/7))
 	}
 	if since := (a.day + i) % 25; since < 2 {
 		drift := agents.Observation{
@@ -264,6 +274,19 @@ func (a *Aged) report(tx *state.Tx, i int) error {
 		err = errors.Join(err, agents.RecordAlert(tx, agentOf(h), drift, agents.ComplianceLimits{Errors: 1000, Bytes: 1 << 20}))
 	}
 	return err
+}
+
+// copyVersion adds the version that a host's document has last replaced to the history of another host, which keeps its latest value.
+func copyVersion(tx *state.Tx, from, to *model.HostRow, command string) error {
+	source, _ := inventory.Get(tx.Before(), from.ID, command)
+	own, _ := inventory.Get(tx, to.ID, command)
+	head, _ := state.Get[model.DocumentHistory](tx.Before(), source.History)
+	last, _ := state.Get[model.DocumentVersionRow](tx.Before(), model.DocumentVersionKey(head.ID, head.Latest-1))
+	d := &model.DocumentRow{OrgID: to.OrgID, HostID: to.ID, Command: command, Latest: own.Latest, Checked: source.Checked, History: cmp.Or(own.History, model.NewID())}
+	d.Latest.Version, d.Latest.Execution = source.Latest.Version, source.Latest.Execution
+	history, version := *head, *last
+	history.ID, history.Document, version.History = d.History, d.Key(), d.History
+	return errors.Join(state.Put(tx, d), state.Put(tx, &history), state.Put(tx, &version))
 }
 
 // Organizations creates organizations in the name of the user admin. Each has five hosts as those of Seed.
