@@ -4,6 +4,7 @@ package torture
 
 import (
 	"context"
+	"net/http"
 	"time"
 
 	"github.com/muster-hq/muster/api/client"
@@ -171,7 +172,7 @@ func faults() []fault {
 	}
 }
 
-// answersReady reports whether node i answers a linearizable read.
+// answersReady reports whether node i answers a linearizable read, and has not failed: it may still read while it stops.
 func (l *lab) answersReady(ctx context.Context, i int) bool {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
@@ -179,5 +180,9 @@ func (l *lab) answersReady(ctx context.Context, i int) bool {
 	if err == nil {
 		_, err = client.List[map[string]any](ctx, c, client.Op{Name: "users.list"})
 	}
-	return err == nil
+	if err != nil {
+		return false
+	}
+	resp, err := l.http.Get("http://" + l.node(i).HTTP + "/readyz")
+	return err == nil && resp.Body.Close() == nil && resp.StatusCode == http.StatusOK
 }
