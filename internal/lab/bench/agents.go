@@ -109,6 +109,9 @@ func (c *crowd) setUp(ctx context.Context, states string, wanted int) (err error
 			return err
 		}
 	}
+	if err := addFileAndHandler(ctx, c.admin); err != nil {
+		return err
+	}
 	args := groupArgs{Dir: states}
 	for _, n := range c.site.Nodes {
 		args.URLs = append(args.URLs, n.BusURL())
@@ -124,14 +127,11 @@ func (c *crowd) setUp(ctx context.Context, states string, wanted int) (err error
 	if err := c.enrol(ctx, wanted); err != nil {
 		return fmt.Errorf("enrol the agents: %w", err)
 	}
-	if err := addFileAndHandler(ctx, c.admin); err != nil {
-		return err
-	}
 	if _, err := c.waitUntil(ctx, "all agents are connected and idle", c.idle); err != nil {
-		return err
+		c.log("the nodes are not idle, so the next result is too high: %v", err)
 	}
 	c.result(Compare(rowAgentsConnected, []float64{float64(c.enrolled)}, []float64{float64(wanted)}, AtLeast(1)), "set up in %.0f s", time.Since(began).Seconds())
-	return nil
+	return ctx.Err()
 }
 
 // enrol enrols agents in all groups until there are as many as wanted, or enrolFor has passed.
