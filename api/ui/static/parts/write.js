@@ -11,10 +11,17 @@ import { write } from "./notification.js";
 import { affectedHosts, Plan, usePlan } from "./plan.js";
 
 /** Waves edits how a rollout reaches many hosts. planned is what the server would do, which includes the organization's default. */
-function Waves({ waves, planned = /** @type {Record<string, string>} */ ({}), gated, onChange }) {
+function Waves({ waves, planned = /** @type {Record<string, string>} */ ({}), gated, noWaves, onChange }) {
   const field = (name, label, placeholder) => html`
     <${Field} label=${label} placeholder=${placeholder} value=${waves[name] ?? ""} onInput=${(text) => onChange({ ...waves, [name]: text })} />
   `;
+  const passage = html`
+    <div class="fields">
+      ${field("at", "Run later, at", "sat 02:00 Europe/Brussels")}
+      ${gated && field("emergency", "Emergency", "reason to pass the gates")}
+    </div>
+  `;
+  if (noWaves) return html`<details class="waves"><summary>Time and gates</summary>${passage}</details>`;
   const batches = planned.batch && planned.batch !== "all" ? `in batches of ${planned.batch}` : "all hosts at once";
   const parts = [
     planned.canary && `${planned.canary} first`,
@@ -37,10 +44,7 @@ function Waves({ waves, planned = /** @type {Record<string, string>} */ ({}), ga
         ${maySomewhere("secrets", organization.value) && field("check", "Check", "command that must succeed")}
         ${field("soak", "Soak", "time to watch a host, like 10m")}
       </div>
-      <div class="fields">
-        ${field("at", "Run later, at", "sat 02:00 Europe/Brussels")}
-        ${gated && field("emergency", "Emergency", "reason to pass the gates")}
-      </div>
+      ${passage}
     </details>
   `;
 }
@@ -103,7 +107,7 @@ export function WriteForm({
 
   const atFields = fields && (failure ?? error)?.status === 400 ? (failure ?? error).messages : undefined;
   const waits = plan?.gates?.length > 0;
-  const offersWaves = !noWaves && ((plan && affectedHosts(plan) > (checked ? 0 : 1)) || waits || Object.keys(waves).length > 0);
+  const offersWaves = (!noWaves && plan && affectedHosts(plan) > (checked ? 0 : 1)) || waits || Object.keys(waves).length > 0;
   const gated = (waits || "emergency" in waves) && maySomewhere("manage", organization.value);
   const waveFlags = Object.fromEntries(Object.entries(waves).map(([name, value]) => [name.replace("_", "-"), value]));
   return html`
@@ -116,7 +120,7 @@ export function WriteForm({
         ${request && !plan && !current ? html`<div class="plan"><p class="muted">Computing the plan</p></div>` : html`<${Plan} plan=${plan && { ...plan, ...(known?.hosts && plan.hosts.length > 0 ? {} : known) }} />`}
       </div>
       <${ErrorMessage} error=${!atFields && (failure ?? error)} />
-      ${offersWaves && html`<${Waves} waves=${waves} planned=${plan?.waves} gated=${gated} onChange=${setWaves} />`}
+      ${offersWaves && html`<${Waves} waves=${waves} planned=${plan?.waves} gated=${gated} noWaves=${noWaves} onChange=${setWaves} />`}
       ${request && command && html`<details><summary>Command line</summary><${CommandLine} text=${withFlags(command, waveFlags)} /></details>`}
       <div class="form-footer">
         <button class="btn primary ${danger ? "danger" : ""}" aria-disabled=${!ready} data-saving=${saving ? "Saving" : undefined}>
