@@ -320,6 +320,9 @@ func (o *Object) validate(how SiteOptions) error {
 	if v, ok := doc.(interface{ CheckDrift() error }); ok {
 		all = append(all, v.CheckDrift())
 	}
+	if env, ok := doc.(*model.Environment); ok {
+		all = append(all, env.Gates.Validate())
+	}
 	waves, err := model.Decode[model.Waves](model.ToJSON(o.Doc.Get("waves")))
 	if err = cmp.Or(err, waves.Validate()); err != nil {
 		all = append(all, model.Errorf(model.Invalid, "waves: %v", err))

@@ -85,6 +85,22 @@ func TestMistakeInAnOrchestrationOrPipelineNamesItsLine(t *testing.T) {
 	}
 }
 
+func TestSiteSetsGatesAndNeedsApprovalToRemoveThem(t *testing.T) {
+	t.Parallel()
+	const gates = "    gates: {approvalAbove: 0, maxHosts: 5, windows: [sat 02:00-06:00]}\n"
+	e := newShell(t).writeSite("muster.yaml", "site: shop\nenvironments:\n  Dev:\n"+gates+"    description: x\n")
+	e.ok("apply -f " + e.folder)
+	e.unchanged()
+	copied := exported{e.shell, t.TempDir()}
+	e.ok("export --site " + copied.folder)
+	copied.unchanged()
+	e.edit("muster.yaml", "maxHosts: 5", "maxHosts: some")
+	e.expect("validate "+e.folder, exitUsage, `muster.yaml:4: environment Dev: gates: maxHosts is "some"`)
+	e.writeSite("muster.yaml", "site: shop\nenvironments: {Dev: {description: x}}\n")
+	e.expect("apply -f "+e.folder, exitStored, "nothing has changed yet")
+	copied.unchanged()
+}
+
 func TestRollingUpgradeExampleAppliesAsItIs(t *testing.T) {
 	t.Parallel()
 	e := exported{newShell(t), filepath.Join("..", "..", "..", "..", "examples", "rolling-upgrade")}
