@@ -9,7 +9,7 @@ import (
 
 func TestRunWaitsForApprovalAndIsFollowedStepByStep(t *testing.T) {
 	t.Parallel()
-	s := lab.Organization(t, "Runs")
+	s := lab.Organization(t, "Procedures")
 	root := startAgent(s, "web1", "")
 	s.Do("POST", "{O}/orchestrations/", `{"name": "upgrade", "query": "*", "applicationsOperations": [
 		{"action": "command", "argv": ["sh", "-c", "echo $0 >>drained", "${_host.name}"]},
@@ -18,7 +18,7 @@ func TestRunWaitsForApprovalAndIsFollowedStepByStep(t *testing.T) {
 
 	p := s.Open("{O}/rollouts")
 	p.Click("Orchestrations")
-	p.Click("Run")
+	p.Click("css:td .btn")
 	p.See("Turn of web1", ">>drained' web1")
 	runShownCommand(p, " --dry-run")
 	submit(p)
@@ -26,7 +26,7 @@ func TestRunWaitsForApprovalAndIsFollowedStepByStep(t *testing.T) {
 	inspect(p, "run")
 	checkReflow(p)
 	must(t, os.WriteFile(root+"/repaired", nil, 0o644))
-	p.Click("css:.head .btn")
+	p.Click("Continue")
 	submit(p)
 	waitText(p, ".head [role=status]", "Succeeded")
 
@@ -37,7 +37,7 @@ func TestRunWaitsForApprovalAndIsFollowedStepByStep(t *testing.T) {
 	submit(p)
 	p.See("Approval for every change")
 	p.Visit("{O}/pipelines/release")
-	p.Click("Run")
+	p.Click("css:.head .btn.primary")
 	p.See("This will wait")
 	submit(p)
 	p.See("Waits for approval", "Nothing has changed yet", "Withdraw")

@@ -83,8 +83,7 @@ function Command({ command: { argv = [], script, as } }) {
 function One({ org, id }) {
   const { data: request, error } = useData(orgPath(org, "requests", id));
   const time = (value) => value && html`<${Time} value=${value} />`;
-  const offered = (request?.actions ?? []).filter((action) => action !== "approve" || !request.planError);
-  const actions = offered.map((action) => ({ ...decisions[action], run: () => decide(org, request, action) }));
+  const actions = (request?.actions ?? []).map((action) => ({ ...decisions[action], run: () => decide(org, request, action) }));
   const header = html`
     <${Page} title=${inWords(request?.description) || "Request"} crumbs=${[{ label: "Requests", href: orgURL(org, "requests") }]}
       note=${request && html`<${StatusTag} kind=${stateKind(request)}>${stateText(request)}<//>`} command=${command("rollout", "requests", id, { org })}>
@@ -112,7 +111,7 @@ function One({ org, id }) {
       <${ErrorMessage} error=${request.error || request.planError} />
       <div class="stack">
         ${request.command && html`<${Command} command=${request.command} />`}
-        ${request.plan && html`<${Card} title="What it does"><div class="padded"><${Plan} plan=${{ ...request.plan, gates: [] }} /></div><//>`}
+        ${request.plan && html`<${Card} title="What it does"><div class="padded"><${Plan} plan=${request.plan} /></div><//>`}
       </div>
     `
     }
