@@ -82,7 +82,10 @@ export function HostQueues({ org, run }) {
   const queues = run.hostQueues ?? [];
   const rollout = { id: run.uuid, hosts: queues.length, orchestration: run.orchestration };
   const output = useOutput(org, rollout, []);
-  const progress = queues.flatMap((queue) => queue.operations ?? []).map((step) => step.state[0]).join("");
+  const progress = queues
+    .flatMap((queue) => queue.operations ?? [])
+    .map((step) => step.state[0])
+    .join("");
   useEffect(() => void output.reload(), [progress]);
   const shown = queues.filter((queue, i) => i < limit || ["running", "failed"].includes(queue.state));
   const hidden = queues.length - shown.length;

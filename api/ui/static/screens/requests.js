@@ -111,7 +111,7 @@ function One({ org, id }) {
       <${ErrorMessage} error=${request.error || request.planError} />
       <div class="stack">
         ${request.command && html`<${Command} command=${request.command} />`}
-        ${request.plan && html`<${Card} title="What it does"><div class="padded"><${Plan} plan=${request.plan} /></div><//>`}
+        ${request.plan && html`<${Card}><${Plan} plan=${request.plan} /><//>`}
       </div>
     `
     }
