@@ -2698,6 +2698,9 @@ func (c *Client) DeleteOrchestrationHandler(ctx context.Context, org string, orc
 // ListHostOrchestrations returns the orchestrations that concern a host.
 //
 //	GET /organizations/{org}/environments/{env}/hosts/{host}/orchestrations
+//
+// Options:
+//   - [WithObfuscate]: Mask secret values.
 func (c *Client) ListHostOrchestrations(ctx context.Context, org string, env string, host string, opts ...Option) ([]model.Orchestration, error) {
 	return items[model.Orchestration](ctx, c.request("host.orchestrations.list", "", opts, org, env, host))
 }

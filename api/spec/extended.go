@@ -73,7 +73,7 @@ func extendedOrchestrations() []Row {
 			Func: "RunOrchestration", Doc: "starts a run of an orchestration on its hosts."},
 	}, runRows[model.OrchestrationContext]("{O}/orchestrations/{orch}/contexts/", "orchestrations.contexts", "an orchestration"), typeRows("orchestrationhandler", objects{}), []Row{
 		{Name: "host.orchestrations.list", Method: GET, Path: "{H}/orchestrations", Status: 200, Response: listOf[model.Orchestration](),
-			Func: "ListHostOrchestrations", Doc: "returns the orchestrations that concern a host."},
+			Query: []Param{obfuscateParam()}, Func: "ListHostOrchestrations", Doc: "returns the orchestrations that concern a host."},
 		{Name: "host.orchestrations.run", Method: PUT, Path: "{H}/orchestrations/{orch}/_run", Status: 200,
 			Response: jsonOf[model.OrchestrationContext](), Query: waveParams(),
 			Func: "RunHostOrchestration", Doc: "starts a run of an orchestration on one host."},
