@@ -83,6 +83,11 @@ func (c *call) checkGates(tx *state.Tx, at scope) error {
 	if err := cmp.Or(err, c.checkGateRights(tx, at, v)); err != nil {
 		return err
 	}
+	if !at.mayInAll(v.Gated, auth.SeeName) {
+		if v.Notes = nil; v.Holds() {
+			v.Reasons = []string{"it must wait for the gates of an environment that its author may not see"}
+		}
+	}
 	var later time.Time
 	if c.query.Has(spec.ParamAt) {
 		if later, err = model.ParseAt(c.query.Get(spec.ParamAt), tx.Now(), time.UTC); err != nil {
@@ -179,9 +184,6 @@ func (c *call) hold(tx *state.Tx, at scope, v gate.Verdict, later time.Time) err
 	var err error
 	if row.Write.Binding, err = gate.Binding(tx); err != nil {
 		return err
-	}
-	if !at.mayInAll(v.Gated, auth.SeeName) {
-		v.Reasons = []string{"the gates of an environment that its author may not see hold it back"}
 	}
 	refusal := model.Errorf(model.Conflict, "nothing was done: %s. Make this write with muster or the web interface, which store it until it may run, "+
 		"or send the header Prefer: %s", strings.Join(v.Reasons, "; "), spec.PreferAsync)

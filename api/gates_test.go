@@ -392,6 +392,14 @@ func TestStoredRequestIsHiddenFromOtherEnvironments(t *testing.T) {
 		g.ask("admin", "PUT", strings.Replace(request, "acme", "rival", 1)+"/"+verb, "", 404, "no such request")
 	}
 	g.ask("sid", "GET", request, "", 404, "no such request")
+
+	g.user("olga", "users", "acme")
+	g.join("olga", model.GroupNoAccess, "acme/Dev")
+	for query, status := range map[string]int{"": 202, "&dry_run=true": 200} {
+		if a := g.ask("olga", "PUT", inAcme+"/settings/?no_delete=true"+query, port("82"), status, "may not see"); strings.Contains(a.body, "Dev") {
+			t.Errorf("the response names a hidden environment: %s", a.body)
+		}
+	}
 }
 
 // seedRequest stores a write to web1 for tomorrow, and returns its id.

@@ -46,5 +46,5 @@ func (w World) runGated(tx *state.Tx, j *model.JobRow) (held string, err error) 
 	if err != nil {
 		return "", err
 	}
-	return "it waits as request " + row.ID + ": " + v.Reasons[0], nil
+	return "it waits as request " + row.ID + ": see muster rollout requests", nil
 }
