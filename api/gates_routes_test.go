@@ -121,6 +121,7 @@ func (s *site) seedForGates() map[string]exchange {
 	return map[string]exchange{
 		"files.delete":       {path: web + "/files/extra"},
 		"trees.content.set":  {path: web + "/trees/pages/content", body: string(archive)},
+		"purchased.create":   {path: copies, body: `{"published": "nginx"}`},
 		"purchased.update":   {path: copies + "node-exporter", body: tried["purchased.update"]},
 		"host.changes.retry": {path: running + "/changes/0/_retry"},
 		"machines.retry":     {path: inAcme + "/machines/" + stuck + "/_retry"},
