@@ -152,6 +152,8 @@ func (at scope) mayInAll(envIDs []string, action auth.Action) bool {
 func (c *call) describeWrite(at scope) string {
 	what := c.summary
 	switch {
+	case c.rollout == nil && c.selection.Description != "": // the summary names a run, which gets another id later
+		return c.selection.Description
 	case c.rollout != nil && c.params["rollout"] != "" && c.rollout.ID == c.params["rollout"]:
 		return c.action() + " rollout " + c.rollout.ID + ": " + c.rollout.Title
 	case c.rollout != nil:

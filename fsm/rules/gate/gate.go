@@ -96,6 +96,9 @@ func (e effects) needsApproval(tx *state.Tx, envID, person string) string {
 	if why := e.weakened[envID]; why != "" || limit == nil || len(e.hosts[envID]) == 0 {
 		return why
 	}
+	if *limit == 0 {
+		return "every change needs that"
+	}
 	if n := len(e.used(tx, envID, person).Changed); n > *limit {
 		return fmt.Sprintf("one person would change %d hosts within an hour, and the limit is %d", n, *limit)
 	}

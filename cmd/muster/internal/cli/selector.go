@@ -129,8 +129,10 @@ func (s *session) selectedHosts(query string) (spec.HostList, error) {
 }
 
 func (s *session) noteWarnings(warnings []string) {
-	s.text("emergency") // each write with it has a warning, so it has had its effect
 	for _, warning := range warnings {
+		if strings.Contains(warning, "emergency") { // each write with the flag has such a warning
+			s.text("emergency")
+		}
 		s.note("warning: %s", oneLine(warning))
 	}
 }
