@@ -14,7 +14,7 @@ const PreferAsync = "respond-async"
 
 // SessionGrant says until when the caller may have sessions on a host.
 type SessionGrant struct {
-	Until string `json:"until"`
+	Until string `json:"until"` // when sessions on the host end
 }
 
 // RequestStates returns the values by which stored requests are selected.

@@ -94,7 +94,9 @@ func (f *fleet) throughGates(write rulestest.Write) rulestest.Write {
 		}
 		v, err := gate.Examine(tx, req)
 		if err == nil && v.Holds() {
-			f.gating.stored = append(f.gating.stored, f.gating.current)
+			if !slices.Contains(f.gating.stored, f.gating.current) { // a transaction may run again
+				f.gating.stored = append(f.gating.stored, f.gating.current)
+			}
 			return model.Errorf(model.Conflict, "%s", v.Reasons)
 		}
 		if err != nil {

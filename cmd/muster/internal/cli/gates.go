@@ -206,12 +206,12 @@ func (s *session) followRequest(org string, req model.StoredRequest) error {
 				select {
 				case <-time.After(pollInterval):
 				case <-ctx.Done():
-					return ctx.Err()
+					return context.Cause(ctx)
 				}
 				all, err := s.cl.ListStoredRequests(ctx, org) // showing it would plan it each time
 				if i := slices.IndexFunc(all, func(r model.StoredRequest) bool { return r.ID == req.ID }); i >= 0 {
 					req = all[i]
-				} else if exitStatus(err) != exitUnreachable {
+				} else if ctx.Err() == nil && exitStatus(err) != exitUnreachable {
 					return cmp.Or(err, error(model.Errorf(model.NotFound, "request %s was deleted", req.ID)))
 				}
 			}
