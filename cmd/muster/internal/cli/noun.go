@@ -25,7 +25,7 @@ type noun struct {
 // nounCommands returns the top-level commands of types. Types that belong neither to an organization nor to an environment are
 // subcommands of their owner. Some others are subcommands of a related command.
 func nounCommands() []command {
-	related := []string{"flavor", "hostgroup", "invitation", "machine", "orchestration", "quota", "role", "webhook"}
+	related := []string{"flavor", "hostgroup", "invitation", "machine", "orchestration", "pipeline", "quota", "role", "webhook"}
 	var all []command
 	for _, t := range types() {
 		owner, _ := model.TypeNamed(t.Owner)
