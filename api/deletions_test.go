@@ -227,7 +227,7 @@ func TestDeleteOrganizationInBackground(t *testing.T) {
 	org := s.orgID("acme")
 	had := s.rowsLeft()
 	for _, table := range []string{"organization", "environment", "host", "application", "context", "setting", "group", "applicationkey", "platform", "distribution",
-		"platformcontext", "distributioncontext", "hostgroup", "orchestration", "webhook", "notification", "rpmmodule", "git", "job", "quota", "changecounter", "orgkey"} {
+		"platformcontext", "distributioncontext", "hostgroup", "orchestration", "pipeline", "webhook", "notification", "rpmmodule", "git", "job", "quota", "changecounter", "orgkey"} {
 		if had[table] == 0 {
 			t.Errorf("the organization has nothing in %s, of %v", table, had)
 		}

@@ -42,6 +42,8 @@ var tried = map[string]string{
 	"applications.create": strings.Replace(webApplication, "web", "other", 1), "files.create": `{"name": "other", "path": "/etc/other"}`,
 	"parameters.create": `{"name": "other", "key": "other", "value": 1}`, "parameters.update": `{"value": "84"}`,
 	"hostgroups.create": `{"name": "other"}`, "orchestrations.create": `{"name": "other"}`, "orchestrations.handlers.create": `{"name": "other", "triggers": []}`,
+	"pipelines.create": `{"name": "other"}`, "pipelines.stages.create": `{"name": "other"}`, "pipelines.stages.steps.create": `{"name": "other", "webhook": "hook"}`,
+	"orchestrations.contexts.restart": `{"skipError": false}`, "pipelines.contexts.restart": `{"skipError": false}`,
 	"orchestrations.handlers.update": `{"triggers": ["port"]}`,
 	"webhooks.create":                `{"name": "other", "method": "PUT", "protocol": "HTTPS", "serverName": "example.org", "authenticationMethod": "NO_AUTH"}`,
 	"notifications.create":           `{"channel": "other", "value": "{}"}`, "applications.rpmmodules.create": `{"name": "other", "stream": "20"}`,
@@ -72,7 +74,7 @@ func siteForEveryWrite(t *testing.T, change ...func(*api.Config)) (s *site, rout
 	seeded := s.seedInventory()
 	s.answer(s.startRun("web1"), "web1", "ps", "[]")
 	seeded["run"] = s.startRun("web1")
-	rollouts := s.seedRollouts()
+	rollouts, runs := s.seedRollouts(), s.seedRuns()
 	seeded["request"] = s.seedRequest()
 	for _, r := range spec.Routes() {
 		if !r.Built() || r.Name == "host.preview" || r.Name == "organizations.export" || r.Method == spec.GET && !strings.Contains(r.Name, ".link.") && r.Name != "links.show" {
@@ -81,7 +83,7 @@ func siteForEveryWrite(t *testing.T, change ...func(*api.Config)) (s *site, rout
 		for param, name := range seeded {
 			r.Pattern = strings.Replace(r.Pattern, "{"+param+"}", name, 1)
 		}
-		r.Pattern = strings.Replace(r.Pattern, "{plan}", rollouts[r.Name], 1)
+		r.Pattern = strings.NewReplacer("{rollout}", rollouts[r.Name], "{ctx}", runs[r.Name+":ctx"]).Replace(r.Pattern)
 		routes = append(routes, r)
 	}
 	return s, routes

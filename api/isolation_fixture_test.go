@@ -59,10 +59,10 @@ func newTwoOrganizations(t testing.TB) *twoOrganizations {
 	w := &twoOrganizations{site: s, handler: s.server.Config.Handler}
 	w.ours = names{"org": "rival", "organization": "rival", "env": "Lab", "host": "box1", "app": "tool", "plat": "mill", "dist": "bsd1", "hg": "few", "orch": "plan", "hook": "bell", "role": "own set",
 		"chan": "talk", "file": "own file", "param": "own param", "handler": "own do", "key": "own key", "mod": "own mod", "git": "own git", "svc": "ownsvc",
-		"pkg": "ownpkg", "job": "own job", "tree": "own tree", "num": "0", "pipe": "-", "stage": "-", "step": "-", "ctx": "-", "uuid": "-", "id": "-", "name": "-", "token": "-", "rollout": "-"}
+		"pkg": "ownpkg", "job": "own job", "tree": "own tree", "num": "0", "pipe": "own line", "stage": "own part", "step": "own call", "ctx": "-", "uuid": "-", "id": "-", "name": "-", "token": "-", "rollout": "-"}
 	w.acme = names{"org": "acme", "organization": "acme", "env": "Dev", "host": "web1", "app": "web", "plat": "cloud", "dist": "os", "hg": "all", "orch": "roll", "hook": "hook", "role": "fronts",
 		"chan": "chat", "file": "site.conf", "param": "Listen port", "handler": "reload", "key": "port", "mod": "nodejs", "git": "site", "svc": "nginx",
-		"pkg": "nginx", "job": "nightly", "tree": "pages", "num": "1", "pipe": "pipes", "stage": "stages", "step": "steps", "ctx": "context", "uuid": "node-exporter", "id": "identity",
+		"pkg": "nginx", "job": "nightly", "tree": "pages", "num": "1", "pipe": "release", "stage": "first", "step": "tell", "uuid": "node-exporter", "id": "identity",
 		"name": "rene", "token": "tokens", "host.compliance.show:id": "site.conf", "host.compliance.delete:id": "site.conf"}
 	s.seed()
 	s.seedTypes()
@@ -70,6 +70,7 @@ func newTwoOrganizations(t testing.TB) *twoOrganizations {
 	w.acme["rollout"] = s.raw("PUT", web1+"/applications/web/services/nginx/_restart", "").header.Get(spec.HeaderRollout)
 	s.play([]exchange{{"POST", "/organizations/acme/jobs/", `{"name": "nightly", "action": "STOP_HOST", "input": "organizations/acme/environments/Dev/hosts/web1"}`, 201, ""}})
 	s.play([]exchange{{"POST", copies, `{"published": "node-exporter"}`, 201, ""}})
+	maps.Copy(w.acme, s.seedRuns())
 	w.acme["request"], w.ours["request"] = s.seedRequest(), "-"
 	w.seedRival()
 	maps.Copy(w.acme, s.seedInventory())
@@ -94,7 +95,7 @@ func (s *site) seedRoutes(org, env, host, app string) {
 	})
 	for _, owner := range []string{o, o + "/environments/" + env, h, h + "/applications/" + app, h + "/platform", h + "/distribution",
 		o + "/platforms/cloud", o + "/distributions/os", o + "/hostgroups/all", o + "/roles/fronts"} {
-		s.play([]exchange{{"POST", owner + "/settings/?trigger_application_handler=false", `{"key": "port", "value": "8080"}`, 201, ""}})
+		s.play([]exchange{{"POST", owner + "/settings/?trigger_application_handler=false&trigger_orchestration_handler=false", `{"key": "port", "value": "8080"}`, 201, ""}})
 	}
 	for _, kit := range []string{o + "/platforms/cloud", o + "/distributions/os"} {
 		s.play([]exchange{
@@ -150,6 +151,7 @@ func (w *twoOrganizations) seedRival() {
 		{"POST", o + "/orchestrations/", `{"name": "plan", "applicationsOperations": [], "orderedHostGroup": []}`, 201, ""},
 		{"POST", o + "/roles/", `{"name": "own set", "q": "box*"}`, 201, ""},
 		{"POST", o + "/webhooks/", `{"name": "bell", "serverName": "example.org", "path": "/"}`, 201, ""},
+		{"POST", o + "/pipelines/", `{"name": "own line", "stages": [{"name": "own part", "steps": [{"name": "own call", "webhook": "bell"}]}]}`, 201, ""},
 		{"POST", o + "/notifications/", `{"channel": "talk", "value": "{}"}`, 201, ""},
 		{"GET", h, "", 200, `"applications":["tool"]`},
 		{"POST", "/organizations/acme/environments/", `{"name": "Side"}`, 201, ""},

@@ -329,6 +329,8 @@ func (w *twoOrganizations) references(t *testing.T) {
 		{"POST", lab + "/hosts/box1/distribution/", `{"distribution": "%s"}`, "os"},
 		{"POST", "/organizations/rival/hostgroups/", `{"name": "n", "hosts": [{"position": 0, "organization": "acme", "environment": "%s", "host": "web1"}]}`, "Dev"},
 		{"POST", "/organizations/rival/orchestrations/", `{"name": "n", "applicationsOperations": [{"application": "%s", "handler": "reload", "position": 0}]}`, "web"},
+		{"POST", "/organizations/rival/pipelines/", `{"name": "n", "stages": [{"name": "s", "steps": [{"name": "t", "orchestration": "%s"}]}]}`, "roll"},
+		{"POST", "/organizations/rival/pipelines/", `{"name": "n", "stages": [{"name": "s", "steps": [{"name": "t", "webhook": "%s"}]}]}`, "hook"},
 		{"POST", "/organizations/rival/orchestrations/", `{"name": "n", "orderedHostGroup": [{"position": 0, "hostGroup": {"name": "%s"}}]}`, "all"},
 		{"PUT", "/organizations/rival", `{"name": "%s"}`, "acme"},
 	} {

@@ -38,6 +38,7 @@ func (s *site) seedTypes() *site {
 		{"POST", inAcme + "/webhooks/", `{"name": "hook", "method": "PUT", "protocol": "HTTPS", "serverName": "example.org", "port": null, "path": "/x",
 			"authenticationMethod": "BASIC_AUTH", "username": "u", "token": "s3cret-of-hook", "body": "{}", "headers": [{"name": "X-A", "value": "s3cret-header", "secret": true}],
 			"parameters": [], "properties": [{"name": "n", "jsonPath": "$.name"}]}`, 201, `"serverName":"example.org"`},
+		{"POST", inAcme + "/pipelines/", `{"name": "release", "stages": [{"name": "first", "steps": [{"name": "tell", "webhook": "hook"}]}]}`, 201, `"webhook":"hook"`},
 		{"POST", inAcme + "/notifications/", `{"channel": "chat", "value": "{\"webHookUrl\":\"s3cret-of-chat\"}", "notifiableViews": [
 			{"actionType": "compOk", "active": true, "description": "Host is compliant"}]}`, 201, `"name":"chat"`},
 		{"POST", inAcme + "/applications/web/rpmmodules/", `{"name": "nodejs", "stream": "20", "profile": "common", "enabled": true}`, 201, `"stream":"20"`},
@@ -279,7 +280,7 @@ func TestPublishedDefinitions(t *testing.T) {
 		{"PUT", h + "on%20port", `{"triggers": ["a", "b"]}`, 200, `"version":2`},
 		{"DELETE", h + "on%20port", "", 204, ""},
 		{"GET", h + "on%20port", "", 404, ""},
-		{"PUT", inAcme + "/orchestrations/roll/_run", "", 501, "orchestrations.run is not built"},
+		{"PUT", inAcme + "/orchestrations/roll/_run", "", 200, `"status":"RUNNING"`},
 		{"DELETE", inAcme + "/orchestrations/roll%202", "", 204, ""},
 		{"DELETE", inAcme + "/orchestrations/roll", "", 204, ""},
 		{"DELETE", inAcme + "/hostgroups/every", "", 204, ""},

@@ -140,7 +140,7 @@ func TestExportImportExport(t *testing.T) {
 		}
 	}
 	for _, path := range []string{"", "/jobs/weekly", "/jobs/once", "/quota", "/environments/Dev", "/environments/Many%20%281%29/hosts/host%20042", "/applications/web", "/platforms/cloud", "/distributions/os",
-		"/roles/fronts", "/webhooks/hook", "/notifications/chat", "/applications/web/gits/site", "/hostgroups/all", "/orchestrations/roll", "/orchestrations/roll/handlers/",
+		"/roles/fronts", "/webhooks/hook", "/notifications/chat", "/applications/web/gits/site", "/hostgroups/all", "/orchestrations/roll", "/pipelines/release", "/orchestrations/roll/handlers/",
 		"/settings/", "/tree/settings/", "/applications/web/files/site.conf/content", "/applications/web/parameters/Key",
 		"/environments/Many%20%281%29/hosts/host%20042/applications/web/files/site.conf", "/environments/Dev/groups/users"} {
 		a, b := from.raw("GET", inAcme+path, ""), to.raw("GET", inAcme+path, "")
@@ -163,7 +163,7 @@ func inFile() map[string]string {
 	)
 	return map[string]string{
 		"organization": "", "environment": "", "host": "", "application": "", "context": "", "setting": "", "platform": "", "distribution": "",
-		"platformcontext": "", "distributioncontext": "", "hostgroup": "", "orchestration": "", "webhook": "", "notification": "", "rpmmodule": "", "git": "",
+		"platformcontext": "", "distributioncontext": "", "hostgroup": "", "orchestration": "", "pipeline": "", "webhook": "", "notification": "", "rpmmodule": "", "git": "",
 		"job": "", "group": "", "quota": "", "invitation": "",
 		"machine": machine, "drift": machine, "agent": machine, "presence": machine, "agentsync": machine, "alertmark": machine, "unlisted": machine, "machinework": machine, "hypervisor": machine, "machinetimeline": machine,
 		"hostsession": work, "applied": work, "notapplied": work, "waiver": work, "question": work,

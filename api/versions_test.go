@@ -18,6 +18,7 @@ func TestVersionsOfAllEntities(t *testing.T) {
 		{o + "/environments/Dev/hosts/", `{"name": "v"}`, o + "/environments/Dev/hosts/v", ""},
 		{o + "/hostgroups/", `{"name": "v"}`, o + "/hostgroups/v", ""},
 		{o + "/roles/", `{"name": "v", "q": "*"}`, o + "/roles/v", ""},
+		{o + "/pipelines/", `{"name": "v"}`, o + "/pipelines/v", ""},
 		{o + "/orchestrations/", `{"name": "v"}`, o + "/orchestrations/v", ""},
 		{o + "/webhooks/", `{"name": "v", "serverName": "example.org"}`, o + "/webhooks/v", `{"serverName": "example.com"}`},
 		{o + "/applications/web/gits/", `{"name": "v", "endpoint": "https://example.org/x.git"}`, o + "/applications/web/gits/v", `{"endpoint": "https://example.org/y.git"}`},

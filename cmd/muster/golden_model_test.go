@@ -241,26 +241,63 @@ func goldenDefinitions() []golden {
 	return out
 }
 
+// goldenRuns returns commands for pipelines and for runs. internal/lab/e2e controls runs whose hosts can be made to wait.
+func goldenRuns() []golden {
+	const stages, steps = `organizations|pipelines|stages|`, `organizations|pipelines|stages|steps|`
+	noChildren := func(words ...string) golden { // section 5: the client fails to print the stages or steps
+		return golden{do: func(c *comodit) { c.run(words...) }}
+	}
+	out := once([][2]string{
+		{`organizations|orchestrations|actions|run|acme|O|--wait`, ""},
+		{`hosts|actions|run|acme|Dev|web1|O|--wait`, ""},
+		{`organizations|orchestrations-logs|list|acme|O`, ") STOPPED\n"},
+		{`organizations|orchestrations-logs|show|acme|O|1`, "Entity not found"},
+	}...)
+	out = append(out, noChildren("organizations", "pipelines", "add", "acme", "-j", `{"name": "p", "stages": [{"name": "s"}]}`))
+	out = append(out, once([][2]string{
+		{`organizations|pipelines|add|acme|-j|{"name": "p"}`, "Error (409)"},
+		{`organizations|pipelines|list|acme`, "p\n"},
+		{`organizations|pipelines|show|acme|p|--raw`, `"name": "s"`},
+		{`organizations|pipelines|update|acme|none|-j|{"name": "p"}`, "Entity not found"},
+		{`organizations|pipelines|clone|acme|none|q`, "Entity not found"},
+		{`organizations|pipelines|actions|impact|acme|none`, "Entity not found"},
+		{stages + `add|acme|p|-j|{"name": "s"}`, "Error (409)"},
+		{stages + `list|acme|p`, "s\n"},
+		{stages + `show|acme|p|s|--raw`, `"pipeline": "p"`},
+		{stages + `update|acme|p|none|-j|{"name": "s"}`, "Entity not found"},
+		{steps + `add|acme|p|s|-j|{"name": "t", "orchestration": "O", "orderedHostGroups": [{"position": 0, "hostGroup": {"name": "G"}}]}`, "orchestration: O\n"},
+		{steps + `list|acme|p|s`, "t\n"},
+		{steps + `update|acme|p|s|t|-j|{"name": "t", "description": "new"}`, "Description: new\n"},
+		{steps + `show|acme|p|s|t`, "Description: new\n"},
+		{`organizations|pipelines|actions|run|acme|p|--wait`, ""},
+		{`organizations|pipelines-logs|list|acme|p`, ") STOPPED\n"},
+		{`organizations|pipelines-logs|show|acme|p|1`, "Entity not found"},
+	}...)...)
+	for _, verb := range []string{"pause", "resume", "cancel"} {
+		out = append(out, golden{line: "organizations|pipelines|actions|" + verb + "|acme|p|1", want: "Entity not found"})
+	}
+	for _, verb := range []string{"pause", "resume", "cancel", "continue"} {
+		out = append(out, golden{line: "organizations|orchestrations|actions|" + verb + "|acme|O|1", want: "Entity not found"})
+	}
+	out = append(out, once([][2]string{
+		{steps + `delete|acme|p|s|t|--force`, ""},
+		{stages + `delete|acme|p|s|--force`, ""},
+		{`organizations|pipelines|delete|acme|p|--force`, ""},
+		{`organizations|pipelines|list|acme`, "No entities to list"},
+	}...)...)
+	for i := range out {
+		out[i].outside = strings.Contains(out[i].line, "|actions|run|")
+	}
+	return out
+}
+
 // goldenNotBuilt returns commands for routes that return 501, and one for an application that the store lacks.
 func goldenNotBuilt() []golden {
 	out := once([][2]string{{`app-store|show|0`, "Entity not found"}, {`dist-store|show|0`, "Unable to retrieve entity"}}...)
 	for _, line := range []string{
 		`dist-store|list`, `dist-store|purchase|0|acme`,
 		`applications|publish|acme|web`, `distributions|publish|acme|os`,
-		`hosts|actions|run|acme|Dev|web1|O`, `hosts|applications|actions|update-git|acme|Dev|web1|web|site`,
-		`organizations|orchestrations|actions|run|acme|O`, `organizations|orchestrations|actions|pause|acme|O|1`, `organizations|orchestrations|actions|resume|acme|O|1`,
-		`organizations|orchestrations|actions|cancel|acme|O|1`, `organizations|orchestrations|actions|continue|acme|O|1`,
-		`organizations|orchestrations-logs|list|acme|O`, `organizations|orchestrations-logs|show|acme|O|1`,
-		`organizations|pipelines|list|acme`, `organizations|pipelines|show|acme|p`, `organizations|pipelines|add|acme|-j|{"name": "p"}`,
-		`organizations|pipelines|update|acme|p|-j|{"name": "p"}`, `organizations|pipelines|delete|acme|p|--force`, `organizations|pipelines|clone|acme|p|q`,
-		`organizations|pipelines|actions|run|acme|p`, `organizations|pipelines|actions|impact|acme|p`, `organizations|pipelines|actions|pause|acme|p|1`,
-		`organizations|pipelines|actions|resume|acme|p|1`, `organizations|pipelines|actions|cancel|acme|p|1`,
-		`organizations|pipelines|stages|list|acme|p`, `organizations|pipelines|stages|show|acme|p|s`, `organizations|pipelines|stages|add|acme|p|-j|{"name": "s"}`,
-		`organizations|pipelines|stages|update|acme|p|s|-j|{"name": "s"}`, `organizations|pipelines|stages|delete|acme|p|s|--force`,
-		`organizations|pipelines|stages|steps|list|acme|p|s`, `organizations|pipelines|stages|steps|show|acme|p|s|t`,
-		`organizations|pipelines|stages|steps|add|acme|p|s|-j|{"name": "t"}`, `organizations|pipelines|stages|steps|update|acme|p|s|t|-j|{"name": "t"}`,
-		`organizations|pipelines|stages|steps|delete|acme|p|s|t|--force`,
-		`organizations|pipelines-logs|list|acme|p`, `organizations|pipelines-logs|show|acme|p|1`,
+		`hosts|applications|actions|update-git|acme|Dev|web1|web|site`,
 	} {
 		out = append(out, golden{line: line, want: "is not built"})
 	}

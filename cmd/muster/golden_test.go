@@ -222,6 +222,7 @@ func goldenSections() []struct {
 		{"settings", goldenSettings()},
 		{"owners", goldenOwners()},
 		{"definitions", goldenDefinitions()},
+		{"runs", goldenRuns()},
 		{"store", goldenStore()},
 		{"not built", goldenNotBuilt()},
 		{"logs", goldenLogs()},

@@ -60,7 +60,11 @@ func RunServiceAction(tx *state.Tx, orgID, hostID, appName, service, verb string
 	case "reload":
 		return QueueChange(tx, hostID, plan.ReloadService(tx, ctx, s))
 	case "start", "stop":
-		return QueueChange(tx, hostID, plan.RunService(tx, ctx, s, verb == "start"))
+		c, err := QueueChange(tx, hostID, plan.RunService(tx, ctx, s, verb == "start"))
+		if err != nil {
+			return nil, err
+		}
+		return c, agents.CompareApplied(tx, hostID) // afterwards the machine may differ from its description
 	case "update":
 	case "enable", "disable":
 		ctx, _ = state.Edit[model.ContextRow](tx, ctx.ID)
