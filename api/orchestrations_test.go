@@ -258,5 +258,9 @@ func TestJobsRunOrchestrationsAndPipelinesButPassNoOpenRun(t *testing.T) {
 	w.play([]exchange{
 		{"GET", all + "o", "", 200, `"lastResult":"succeeded"`},
 		{"GET", orchestrations + "reload/contexts/", "", 200, `"createdBy":"job o"`},
+		{"PUT", orchestrations + "reload", `{"name": "again"}`, 200, ""},
+		{"PUT", pipelines + "p", `{"name": "q"}`, 200, `"orchestration":"again"`},
+		{"GET", all + "o", "", 200, "orchestrations/again"},
+		{"GET", all + "p", "", 200, "pipelines/q"},
 	})
 }

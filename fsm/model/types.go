@@ -75,7 +75,7 @@ func Types() []Type {
 	return []Type{
 		userType(), organizationType(), applicationKeyType(), applicationType(), rpmModuleType(), gitType(), distributionType(), platformType(),
 		environmentType(), hostType(), contextType(), platformContextType(), distributionContextType(), hostgroupType(), orchestrationType(),
-		orchestrationHandlerType(), jobType(), webhookType(), notificationType(), roleType(), pipelineType(),
+		orchestrationHandlerType(), webhookType(), pipelineType(), jobType(), notificationType(), roleType(),
 	}
 }
 

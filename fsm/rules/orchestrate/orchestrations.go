@@ -26,8 +26,9 @@ func putOrchestration(tx *state.Tx, o *model.OrchestrationRow, doc model.Orchest
 		return err
 	}
 	if doc.Name != o.Name {
+		was := o.Name
 		o.Name = doc.Name
-		if err := checkNameFree(tx, o); err != nil {
+		if err := cmp.Or(checkNameFree(tx, o), renameInJobs(tx, o.OrgID, "orchestrations", was, o.Name)); err != nil {
 			return err
 		}
 	}
@@ -45,6 +46,20 @@ func putOrchestration(tx *state.Tx, o *model.OrchestrationRow, doc model.Orchest
 	}
 	o.Description, o.Query, o.Waves = doc.Description, doc.Query, doc.Waves
 	return state.Put(tx, o)
+}
+
+// renameInJobs makes the jobs that run an orchestration or a pipeline follow its new name. was is "" for a new one.
+func renameInJobs(tx *state.Tx, orgID, collection, was, is string) error {
+	if was == "" {
+		return nil
+	}
+	prefix := "organizations/" + lookup.OrganizationName(tx, orgID) + "/" + collection + "/"
+	return replaceJobInputs(tx, orgID, func(input string) string {
+		if input == prefix+was {
+			return prefix + is
+		}
+		return input
+	})
 }
 
 // hostgroupIDs resolves the host groups in a field, in the order of their positions. Error: Invalid.

@@ -1,6 +1,8 @@
 package orchestrate
 
 import (
+	"cmp"
+
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/document"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
@@ -23,8 +25,9 @@ func putPipeline(tx *state.Tx, p *model.PipelineRow, doc model.Pipeline) error {
 		return err
 	}
 	if doc.Name != p.Name {
+		was := p.Name
 		p.Name = doc.Name
-		if err := checkNameFree(tx, p); err != nil {
+		if err := cmp.Or(checkNameFree(tx, p), renameInJobs(tx, p.OrgID, "pipelines", was, p.Name)); err != nil {
 			return err
 		}
 	}

@@ -44,10 +44,11 @@ type promises struct {
 	limits   map[string]int  // how many hosts may get a value at once
 	waiting  map[slot]string // the last value that a request has written, until it is in the description
 	replaced map[slot]bool   // hosts and the values that must never enter their description
+	ran      map[slot]string // by host and id of a run: the last command that has succeeded
 }
 
 func (p promises) clone() promises {
-	return promises{slices.Clone(p.rollouts), maps.Clone(p.paused), maps.Clone(p.limits), maps.Clone(p.waiting), maps.Clone(p.replaced)}
+	return promises{slices.Clone(p.rollouts), maps.Clone(p.paused), maps.Clone(p.limits), maps.Clone(p.waiting), maps.Clone(p.replaced), maps.Clone(p.ran)}
 }
 
 // machine is what an agent has done.
@@ -90,7 +91,7 @@ func newFleet(t *testing.T) *fleet {
 		w.Content(app, file, template)
 	}
 	f := &fleet{Site: w.EnrolHosts(machines), machines: map[string]*machine{}, offline: map[string]bool{}, due: map[string]turn{}, late: map[string]bool{}}
-	f.promises = promises{paused: map[string]bool{}, limits: map[string]int{}, waiting: map[slot]string{}, replaced: map[slot]bool{}}
+	f.promises = promises{paused: map[string]bool{}, limits: map[string]int{}, waiting: map[slot]string{}, replaced: map[slot]bool{}, ran: map[slot]string{}}
 	f.Set(f.Owner(model.LevelHost, f.IDs["h00"]), rulestest.PlainSetting("target", `"target0"`))
 	f.Set(f.Owner(model.LevelEnvironment, f.Env), model.Setting{Key: "c", Link: linkToTarget})
 	f.Settle()
@@ -378,7 +379,7 @@ func (f *fleet) finish() error {
 			return err
 		}
 		if open = rollout.ListOpen(f.DB.Local()); len(open) == 0 {
-			return f.checkNothingWaits()
+			return cmp.Or(f.checkNothingWaits(), f.checkRunsComplete())
 		}
 		i := slices.IndexFunc(open, func(ro *model.RolloutRow) bool { return f.Try(f.Control(ro.ID, rollout.VerbResume)) == nil })
 		if i < 0 {

@@ -229,7 +229,7 @@ func (f *fleet) loseLeader(m move) error {
 	return nil
 }
 
-// work lets each agent finish its order, and then sends all orders that are due.
+// work lets each agent finish its order, and then sends all orders and commands that are due.
 func (f *fleet) work(move) error {
 	for _, host := range f.Names {
 		f.reply(host)
@@ -239,7 +239,7 @@ func (f *fleet) work(move) error {
 			return err
 		}
 	}
-	return nil
+	return f.runCommands()
 }
 
 func (f *fleet) toggleAgent(m move) error {
