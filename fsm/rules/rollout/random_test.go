@@ -34,7 +34,7 @@ func TestRandomSequencesKeepThePromisesOfRollouts(t *testing.T) {
 		trySeed(t, seed)
 	}
 	for _, seed := range []uint64{761607315, 3244189987, 2965652202, 201845453} { // these have found faults
-		trySeed(t, seed)
+		tryMoves(t, seed, randomMoves(seed))
 	}
 	if text := os.Getenv("MUSTER_ROLLOUTS"); text != "" {
 		length, err := time.ParseDuration(text)
@@ -54,6 +54,8 @@ func trySeed(t *testing.T, seed uint64) {
 	tryMoves(t, seed, randomMoves(seed))
 	if seed%2 == 0 {
 		tryMoves(t, seed, withGates(seed, randomMoves(seed)))
+	} else {
+		tryMoves(t, seed, withRuns(seed, randomMoves(seed)))
 	}
 }
 
