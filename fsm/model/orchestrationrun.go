@@ -127,6 +127,7 @@ type OperationProgress struct {
 	Position int    `json:"position"`          // place in the order of operations
 	Title    string `json:"title"`             // what it does
 	Command  string `json:"command,omitempty"` // with the values of the host; only in a dry run
+	Script   string `json:"script,omitempty"`  // of the command; only in a dry run, for the first host
 	Progress
 }
 

@@ -59,11 +59,15 @@ func (v Viewer) context(all, s status, operations bool) model.OrchestrationConte
 	if doc.Reason = rollout.Reason; !all.state().Open() {
 		doc.Finished = rollout.Ended
 	}
+	gates := newPacer(v.State, s.RolloutRow)
 	for _, row := range slices.SortedFunc(slices.Values(s.rows), inTurnOrder) {
 		if row.Turn == nil {
 			continue
 		}
 		h := v.host(s, row)
+		if h.State == model.RolloutPending && s.Halt == "" {
+			h.Reason = cmp.Or(gates.waits(row), h.Reason)
+		}
 		queue := model.HostQueue{
 			GroupedHost: model.GroupedHost{
 				Position: row.Turn.Position, Organization: org, Environment: h.Environment, Host: h.Host, CanonicalName: h.Environment + "/" + h.Host,

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/gate"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
@@ -198,6 +199,7 @@ func Control(tx *state.Tx, old *model.RolloutRow, verb, hostID string) (*model.R
 	ro.Active, ro.Epoch, ro.Expires = true, tx.Epoch(), time.Time{}
 	if verb == VerbRetry && ro.Orchestration != nil { // it goes on by itself once the hosts have succeeded
 		ro.Halt, ro.Reason = "", ""
+		gate.Declare(tx, ro.Orchestration.OtherHosts(), nil)
 	}
 	switch {
 	case verb == VerbPause:

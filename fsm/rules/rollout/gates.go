@@ -68,6 +68,9 @@ func waitsBehind(r state.Reader, key string, row *model.RolloutHostRow) bool {
 
 // waits returns why a gate holds a host back, or "".
 func (p pacer) waits(row *model.RolloutHostRow) string {
+	if why := p.otherHostWaits(); why != "" {
+		return why
+	}
 	if places := p.placesOf(row); places != nil {
 		return places.Waits(row.HostID, p.ro.Clearance.AnyTime)
 	}
@@ -77,7 +80,23 @@ func (p pacer) waits(row *model.RolloutHostRow) string {
 // take reports whether a host may begin, and then counts it as in progress.
 func (p pacer) take(row *model.RolloutHostRow) bool {
 	places := p.placesOf(row)
-	return places == nil || places.Take(row.HostID, p.ro.Clearance.AnyTime) == ""
+	return p.otherHostWaits() == "" && (places == nil || places.Take(row.HostID, p.ro.Clearance.AnyTime) == "")
+}
+
+// otherHostWaits returns why a host that runs commands in the turns of an orchestration is outside its window, or "". It takes no place under
+// a cap, which would leave none for the hosts that it serves.
+func (p pacer) otherHostWaits() string {
+	for _, id := range p.ro.Orchestration.OtherHosts() {
+		h, ok := state.Get[model.HostRow](p.r, id)
+		if !ok {
+			continue
+		}
+		windows := model.Gates{Windows: p.gates[h.EnvID()].Windows}
+		if why := gate.NewPlaces(p.r, h.OrgID, h.EnvID(), windows).Waits(id, p.ro.Clearance.AnyTime); why != "" {
+			return "for a host that runs its commands, " + why
+		}
+	}
+	return ""
 }
 
 // admitted returns those of some hosts that the gates let begin together.

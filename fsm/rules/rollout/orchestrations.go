@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/gate"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
@@ -32,12 +33,18 @@ func (w World) StartRun(tx *state.Tx, req RunRequest) (ro *model.RolloutRow, fou
 	if err != nil {
 		return nil, found, err
 	}
+	gate.Declare(tx, ro.Orchestration.OtherHosts(), nil)
 	waves := ro.Waves
 	waves.Author = req.Author
 	if found, err = w.start(tx, ro, hosts, waves); err == nil && tx.IsDryRun() {
 		trial, tried := state.DryRun(tx.Before(), tx.Actor()), *ro
+		shown := 0 // operations whose scripts an earlier host has
 		for _, h := range hosts[:min(len(hosts), maxTried)] {
 			operations, _ := w.tryOperations(trial, &tried, h.ID) // found has the error
+			for i := range min(shown, len(operations)) {
+				operations[i].Script = ""
+			}
+			shown = max(shown, len(operations))
 			found.Operations = append(found.Operations, model.PlanOperations{Host: environmentName(tx, h.EnvID()) + "/" + h.Name, Operations: operations})
 		}
 	}

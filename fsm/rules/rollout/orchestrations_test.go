@@ -9,6 +9,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/gate"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/rollout"
@@ -359,4 +360,28 @@ func TestChangedSettingStartsItsOrchestrationOnceAfterItsChanges(t *testing.T) {
 	p.expectStatus(runs[0].ID, model.RunError, "of the setting that triggers it has failed")
 	p.Do(p.controlling(runs[0].ID, rollout.VerbRestart))
 	p.expectDone("h01: warm")
+}
+
+func TestGatesHoldForTheHostThatRunsCommandsForOthers(t *testing.T) {
+	t.Parallel()
+	p := newProcedures(t)
+	p.Environment("Web")
+	for _, host := range p.Names[1:] {
+		p.Do(p.UpdateHost(p.IDs[host], `{"environment": "Web"}`))
+	}
+	o := p.define("roll", `"applicationsOperations": [{"action": "command", "argv": ["drain", "${_host.name}"], "host": "Default/h00"}]`)
+	putGates(p.Site, `{"approvalAbove": 0}`)
+	var id string
+	trial := state.DryRun(p.DB.Local(), "anna")
+	p.Must(p.starting(o, "anna", &id)(trial))
+	if verdict, err := gate.Examine(trial, gate.Request{OrgID: p.Org}); err != nil || !verdict.Approval {
+		t.Errorf("the run needs no approval: %+v, %v", verdict, err)
+	}
+
+	closeWindow(p.Site)
+	id = p.run(o)
+	p.expectDone()
+	p.expectStatus(id, model.RunRunning, "for a host that runs its commands, the next window opens")
+	p.Advance(31 * time.Minute)
+	p.expectDone("h00: drain h03", "h00: drain h01", "h00: drain h02")
 }

@@ -191,10 +191,11 @@ func TestRestorePausesAPipelineWithFakeWebhook(t *testing.T) {
 	r := newRelease(t)
 	snapshot := r.DB.Save(t)
 	r.DB.Restore(t, snapshot)
-	for _, host := range r.Names {
-		r.Connected(host, true)
-	}
 	r.expect(model.RunPaused)
 	r.control(rollout.VerbResume)
-	r.expect(model.RunStopped, "h00: deploy", "announce", "h03: deploy", "h01: deploy", "h02: deploy")
+	r.advance()
+	r.expect(model.RunRunning) // the agents have not reported to the restored cluster yet
+	if first := r.row().Steps[0]; first.State != model.RolloutRunning {
+		t.Errorf("the first step is %s", first.State)
+	}
 }

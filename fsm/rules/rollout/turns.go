@@ -288,7 +288,7 @@ func (w World) tryOperations(tx *state.Tx, ro *model.RolloutRow, hostID string) 
 			doc.Error = err.Error()
 			return append(tried, doc), model.Errorf(model.CodeOf(err), "operation %d: %s", i+1, err.Error())
 		case op.Executes():
-			if a.Script != "" {
+			if doc.Script = a.Script; a.Script != "" {
 				a.Script = state.Digest([]byte(a.Script))
 			}
 			doc.Command = a.Line()

@@ -214,6 +214,9 @@ func writePlanOperations(b *strings.Builder, all []model.PlanOperations) {
 		fmt.Fprintf(b, "\n%s\n", oneLine(where))
 		for i, op := range p.Operations {
 			fmt.Fprintf(b, "  %d. %s\n", i+1, oneLine(strings.TrimSuffix(op.Title+": "+op.Command, ": ")))
+			for line := range strings.Lines(op.Script) {
+				fmt.Fprintf(b, "       %s\n", oneLine(strings.TrimSuffix(line, "\n")))
+			}
 			if op.Error != "" {
 				fmt.Fprintf(b, "     would fail: %s\n", oneLine(op.Error))
 			} else if op.Reason != "" {
