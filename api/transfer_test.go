@@ -167,7 +167,7 @@ func inFile() map[string]string {
 		"job": "", "group": "", "quota": "", "invitation": "",
 		"machine": machine, "drift": machine, "agent": machine, "presence": machine, "agentsync": machine, "alertmark": machine, "unlisted": machine, "machinework": machine, "hypervisor": machine, "machinetimeline": machine,
 		"hostsession": work, "applied": work, "notapplied": work, "waiver": work, "question": work,
-		"rollout": work, "rollouthost": work, "execution": work, "sitefolder": own,
+		"rollout": work, "rollouthost": work, "execution": work, "pipelinerun": work, "sitefolder": own,
 		"change": work, "changecounter": work, "order": work, "request": work, "requestmark": work, "deferredplan": work, "deferredcounter": work, "deferredprogress": work,
 		"role": "", "membership": work, "hoststate": work, "hostcounts": work, "usage": work, "backup": own,
 		"bus": work, "delivery": work, "webhookhealth": work, "mail": work, "eventmark": work, "filelink": work,

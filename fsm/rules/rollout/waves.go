@@ -146,7 +146,7 @@ func (s status) siblingAtWork(r state.Reader) bool {
 		other := load(r, ro)
 		return slices.ContainsFunc(other.in(model.RolloutRunning), func(row *model.RolloutHostRow) bool {
 			first := agents.FirstOpen(r, row.HostID)
-			return row.Turn != nil || checkWaits(row) != "" || first != nil && (!unsent(first) || other.Halt == "") && other.waitsFor(r, row) == ""
+			return sameOrchestration(s.RolloutRow, ro) || checkWaits(row) != "" || first != nil && (!unsent(first) || other.Halt == "") && other.waitsFor(r, row) == ""
 		})
 	})
 }

@@ -92,7 +92,11 @@ function groupsOf(plan) {
 
 /** turnsOf returns what an orchestration or a pipeline does on each host, in the order of their turns. */
 function turnsOf(plan) {
-  const task = ({ title, command, reason, error }) => ({ description: command ? `${title}: ${command}` : title, note: reason, error });
+  const task = ({ title, command, script, reason, error }) => ({
+    description: command ? `${title}: ${command}` : title,
+    note: script ? `Script: ${script}` : reason,
+    error,
+  });
   return (plan.operations ?? []).map(({ step, host, webhook, operations }) => ({
     hosts: [[step?.replace("/", ", "), host && `Turn of ${host.split("/")[1]}`].filter(Boolean).join(": ")],
     tasks: webhook ? [{ description: `Call webhook ${webhook}` }] : (operations ?? []).map(task),
