@@ -113,7 +113,7 @@ func TestPipelineWithFakeWebhookRunsItsStepsByOrder(t *testing.T) {
 	r.expect(model.RunStopped, "h00: deploy", "announce", "h03: deploy", "h01: deploy", "h02: deploy")
 
 	r.Advance(91 * 24 * time.Hour)
-	_, _, err := rollout.DeleteOld(t.Context(), r.DB)
+	_, _, err := new(rollout.Cleaner).DeleteOld(t.Context(), r.DB)
 	if r.Must(err); len(r.Viewer().PipelineContexts(r.pipeline.ID)) > 0 {
 		t.Error("an old run is kept")
 	}
