@@ -244,3 +244,23 @@ func TestPlanOfAnOrchestrationCoversItsCommandsAndStopsForAnEdit(t *testing.T) {
 	w.write("PUT", at+"/_resume?plan="+w.plan("PUT", at+"/_resume?", "").ID, "")
 	w.expect(at, "succeeded", hostCounts{Succeeded: 2})
 }
+
+func TestPlanIDShowsThatASecretChangedButNotWhatATemplateDoesWithIt(t *testing.T) {
+	t.Parallel()
+	w := newWaveSite(t, 1)
+	id := func(guess string) string {
+		body := `{"files": [{"name": "f", "path": "/f", "content": "<#if tls_key[0] == '` + guess + `'>${toggle}</#if>"}]}`
+		return w.plan("PUT", inAcme+"/applications/spy?parts=true", body).ID
+	}
+	w.write("POST", inAcme+"/applications/", `{"name": "spy", "format": 2}`)
+	w.write("POST", waveEnv+"/hosts/h00/applications/", `{"application": "spy"}`)
+	w.write("POST", waveEnv+"/settings/", `{"key": "tls_key", "value": "alpha", "schema": {"secret": true}}`)
+	w.write("POST", waveEnv+"/settings/", `{"key": "toggle", "value": 1}`)
+	for key, differs := range map[string]bool{"toggle": true, "tls_key": true, "unrelated": false} {
+		right, wrong := id("a"), id("b")
+		w.write("PUT", devSettings, `{"newOrUpdatedSettings": [{"key": "`+key+`", "value": "another", "schema": {"secret": true}}]}`)
+		if a, b := id("a") != right, id("b") != wrong; a != differs || b != differs {
+			t.Errorf("after an edit of %s, the id of the right guess differs: %v, and of the wrong one: %v", key, a, b)
+		}
+	}
+}

@@ -79,10 +79,13 @@ func addDigests(tx *state.Tx, ids []string, out Digests) error {
 			}
 			files = plan.MachineFileDigests(tx, h)
 		}
+		if exists {
+			tasks = repeatable(tx, h, tasks)
+		}
 		if len(tasks) == 0 && other[id] == "" {
 			continue
 		}
-		digest := state.Digest(model.ToJSON([]any{other[id], files, repeatable(tasks)}))[:32]
+		digest := state.Digest(model.ToJSON([]any{other[id], files, tasks}))[:32]
 		if _, older := state.Get[model.HostRow](tx.Before(), id); exists && !older {
 			id = lookup.Path(tx, h)
 		}
@@ -130,13 +133,19 @@ func removalsAndMachineWork(tx *state.Tx) map[string]string {
 	return out
 }
 
-// repeatable strips tasks of what differs between two runs of one write: new ids, the order that follows from them, and the time in files.
-func repeatable(tasks []model.Task) []model.Task {
+// repeatable strips tasks of what differs between two runs of one write: new ids, the order that follows from them, and the time in files. A task
+// that reads a secret counts by its inputs, too. Whether its result has changed would tell the author of a template about the secret.
+func repeatable(tx *state.Tx, h *model.HostRow, tasks []model.Task) []model.Task {
 	for i := range tasks {
 		t := tasks[i].Planned()
-		if t.AppID, t.Restart = "", nil; t.Inputs != "" {
-			t.Content = ""
+		if t.Secret || t.Inputs != "" {
+			inputs := plan.InputsDigest(tx, h, &t)
+			if inputs == "" { // the write uninstalls it
+				inputs = plan.InputsDigest(tx.Before(), h, &t)
+			}
+			t.Inputs, t.Content, t.Want, t.Watch, t.Fail = inputs, "", nil, nil, ""
 		}
+		t.AppID, t.Restart = "", nil
 		tasks[i] = t
 	}
 	slices.SortStableFunc(tasks, func(a, b model.Task) int { return cmp.Compare(a.Origin.Application, b.Origin.Application) })

@@ -48,9 +48,10 @@ func machineFiles(r state.Reader, h *model.HostRow, see See) (out []machineFile)
 	return out
 }
 
-// MachineFileDigests returns the names and digests of the files for a new machine. A file that may contain the time counts by its template.
+// MachineFileDigests returns the names and digests of the files for a new machine, with masked secrets. A file that may contain the time
+// counts by its template.
 func MachineFileDigests(r state.Reader, h *model.HostRow) (out []string) {
-	for _, f := range machineFiles(r, h, func(model.Owner, bool) bool { return true }) {
+	for _, f := range machineFiles(r, h, func(_ model.Owner, secret bool) bool { return !secret }) {
 		if p := parsedFile(r, f.of, f.file); p.timed() {
 			f.content = p.content
 		}

@@ -1,0 +1,45 @@
+package plan
+
+import (
+	"bytes"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// InputsDigest returns a digest of all that a task may be rendered from: its application, its template, and the values that these name. It
+// renders nothing, so it does not depend on the time, or on what a template does with a secret. It is "" if the host lacks the application.
+func InputsDigest(r state.Reader, h *model.HostRow, t *model.Task) string {
+	ctx, installed := state.Find[model.ContextRow](r, model.ContextOf(h.ID, t.AppID))
+	app, exists := state.Get[model.ApplicationRow](r, t.AppID)
+	if !installed || !exists {
+		return ""
+	}
+	type key struct{ app *model.ApplicationRow }
+	text := state.Cached(r, key{app}, func() []byte {
+		doc := app.Document
+		doc.UUID, doc.Version, doc.Description, doc.Locked = "", 0, "", false
+		return model.ToJSON(doc)
+	})
+	all := []string{state.Digest(text)}
+	inTemplate := func(string) bool { return false }
+	if expanded, ok := ApplicationOn(r, ctx); ok && t.Collection == model.TypeFiles {
+		if f := expanded.Document.File(t.Origin.Name); f != nil {
+			all, inTemplate = append(all, expanded.Files[f.Name].Content), usesOf(r, expanded, f).Reads
+		}
+	}
+	named := func(name string) bool { return inTemplate(name) || bytes.Contains(text, []byte(name)) }
+	if named(HostVariable) {
+		all = append(all, lookup.Path(r, h), h.Description)
+	}
+	if named(FactsVariable) {
+		all = append(all, FactsDigest(r, h.ID, ctx.ID))
+	}
+	for _, e := range listedChain(r, lookup.OwnerOf(ctx)).resolve(r) {
+		if named(e.Key) {
+			all = append(all, e.Key, string(e.Value))
+		}
+	}
+	return state.Digest(model.ToJSON(all))
+}
