@@ -9,6 +9,7 @@ import (
 	"maps"
 	"net/http"
 	"slices"
+	"time"
 
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
@@ -94,7 +95,11 @@ func (c *call) planOf(ctx context.Context, tx *state.Tx, at scope) (p triedPlan,
 func (c *call) planID(tx *state.Tx, at scope) (string, error) {
 	ctx, cancel := context.WithTimeout(c.req.Context(), c.srv.cfg.Timeout/3) // the write needs this time again, besides its own
 	defer cancel()
+	began := time.Now()
 	p, err := c.planOf(ctx, tx, at)
+	if time.Since(began) > time.Second && c.req.Context().Err() == nil {
+		c.setTimeout(c.srv.cfg.Timeout) // the id does not reduce the time for the rest of the plan
+	}
 	switch given := c.query.Has(spec.ParamPlan); {
 	case errors.Is(err, context.DeadlineExceeded) && c.req.Context().Err() == nil && !given:
 		return "", nil

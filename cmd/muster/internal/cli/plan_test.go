@@ -102,8 +102,8 @@ func TestCommandDoesExactlyItsPlanOrNamesTheHostsThatDiffer(t *testing.T) {
 	}
 	plan := planIn(t, e.ok("environment create Lab --dry-run"))
 	e.expect("environment list"+plan, exitDone, "--plan has no effect here")
-	e.expect("environment create Lab --plan 9f2c", exitUsage, "is not the id of a plan")
-	e.expect("cluster rotate-gossip-key"+plan, exitUsage, "no plan can bind it")
+	e.expect("environment create Lab --plan 9f2c", exitFailed, "is not the id of a plan")
+	e.expect("cluster rotate-gossip-key"+plan, exitFailed, "no plan can bind it")
 	e.ok("export " + e.dir + "/exported")
 	e.expect("apply -f "+e.dir+"/exported"+plan, exitUsage, "no plan can bind it")
 }
