@@ -44,7 +44,9 @@ func TestEveryReadCostsAtMostLinearlyInOrganizations(t *testing.T) {
 				values[name], _ = w.acme.value(r, name)
 			}
 			ask := func(p testCaller, growth int) {
-				f(r.Pattern+" as "+p.role, growth, w.db.Measure(func() { w.askRoute(p, r, spec.Path(r.Pattern, values)) }))
+				cost := w.db.Measure(func() { w.askRoute(p, r, spec.Path(r.Pattern, values)) })
+				cost.Total -= cost.Reads["_log"] + cost.Reads["_log"+state.KeysSuffix] // the test's server looks for audit records in all logs
+				f(r.Pattern+" as "+p.role, growth, cost)
 			}
 			if strings.Contains(r.Pattern, "{org}") {
 				ask(creator, 1)
