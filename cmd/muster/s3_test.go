@@ -204,7 +204,9 @@ func (s s3Server) loseAllDisks() {
 	exportDue := func(want bool) {
 		t.Helper()
 		for _, n := range d.nodes {
-			s3Status(n, pw, "the warning about the export", func(_ spec.Backup, warnings string) bool { return strings.Contains(warnings, "was not exported") == want })
+			s3Status(n, pw, "the warning about the export", func(_ spec.Backup, warnings string) bool {
+				return strings.Contains(warnings, "was not exported") == want
+			})
 		}
 	}
 	exportDue(true)

@@ -118,7 +118,9 @@ func (r *RolloutRow) Ranges() []string {
 }
 
 // Position returns a string by which rollouts sort, the newest first.
-func (r *RolloutRow) Position() string { return fmt.Sprintf("%016x%s", ^uint64(r.Created.UnixNano()), r.ID) }
+func (r *RolloutRow) Position() string {
+	return fmt.Sprintf("%016x%s", ^uint64(r.Created.UnixNano()), r.ID)
+}
 
 // RolloutsByPosition returns what precedes the position in the name of a rollout's own range.
 func RolloutsByPosition(orgID string) string { return "position/" + orgID + "/" }
