@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/url"
 	"os"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -96,8 +97,14 @@ func (c *crowd) result(row Row, note string, args ...any) {
 }
 
 // setUp enrols agents whose hosts have an application with a file and a service.
-func (c *crowd) setUp(ctx context.Context, states string, wanted int) (err error) {
-	if c.admin, err = c.site.Client(0); err != nil {
+func (c *crowd) setUp(ctx context.Context, states string, wanted int) error {
+	password, err := os.ReadFile(c.site.AdminPasswordFile())
+	if err != nil {
+		return err
+	}
+	// A busy cluster may elect another leader.
+	c.admin, err = client.New(client.Config{URL: c.site.Nodes[0].API(), User: "admin", Password: strings.TrimSpace(string(password)), RetryFor: time.Minute})
+	if err != nil {
 		return err
 	}
 	for _, op := range []client.Op{
