@@ -251,14 +251,17 @@ func applySteps(tx *state.Tx, o *model.Order, c *model.Change, h HeldOrder, news
 // maxRestoredTasks bounds the tasks of a restored change.
 const maxRestoredTasks = 100_000
 
-// restoredChange creates a change that the snapshot lacks, from its agent's report. It keeps its number unless that is in use.
+// maxSkippedNumbers bounds the numbers that a restored change may leave unused, since lists and the cleaner visit each of them.
+const maxSkippedNumbers = 100
+
+// restoredChange creates a change that the snapshot lacks, from its agent's report. It keeps its number unless that is in use or far ahead.
 func restoredChange(tx *state.Tx, a *model.Agent, h HeldOrder) (*model.Change, error) {
 	counter, ok := state.Edit[model.ChangeCounter](tx, a.HostID)
 	if !ok {
 		counter = &model.ChangeCounter{HostID: a.HostID}
 	}
 	num := h.ChangeNum
-	if _, taken := state.Find[model.Change](tx, model.ChangeNumbered(a.HostID, num)); taken {
+	if _, taken := state.Find[model.Change](tx, model.ChangeNumbered(a.HostID, num)); taken || num > counter.Next+maxSkippedNumbers {
 		num = counter.Next
 	}
 	if num >= counter.Next || num < counter.Oldest {

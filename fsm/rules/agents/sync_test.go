@@ -1,6 +1,7 @@
 package agents_test
 
 import (
+	"math"
 	"strings"
 	"testing"
 	"time"
@@ -217,6 +218,20 @@ func TestLanesOfAnOlderVersion(t *testing.T) {
 		a := &model.Agent{Enrolled: enrolled}
 		if got := agents.InSync(w.DB.Local(), a, &model.AgentSync{}); got != want { // the epoch is 1
 			t.Errorf("enrolled at %d ms: %v", enrolled.UnixMilli(), got)
+		}
+	}
+}
+
+// The cleaner of all organizations visits each number of a host, so one agent could keep it busy for ever.
+func TestAgentCannotReportAChangeWithAHugeNumber(t *testing.T) {
+	t.Parallel()
+	r := newRestored(t, func(*restoredWorld) {})
+	near, far := held("o1", "near", 1, true, true), held("o2", "far", 2, true, true)
+	near.ChangeNum, far.ChangeNum = 50, math.MaxInt-1
+	r.reportSync(2, near, far)
+	for id, want := range map[string]int{"near": 50, "far": 51} {
+		if c := r.change(id); c == nil || c.OrderNum != want {
+			t.Errorf("change %s is %+v, want the number %d", id, c, want)
 		}
 	}
 }
