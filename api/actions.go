@@ -251,5 +251,6 @@ func (c *call) completePlan(plan *model.Plan) {
 		plan.Count, plan.LeftOut, plan.Confirm, plan.Warnings = s.Count, s.LeftOut, s.Confirm, s.Warnings
 		plan.Operations = s.Operations
 	}
+	plan.Operations = slices.Concat(plan.Operations, c.triggered.operations)
 	plan.Warnings = append(plan.Warnings, c.triggerWarnings(true)...)
 }

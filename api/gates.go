@@ -235,9 +235,11 @@ func (c *call) storeOnce(tx *state.Tx, held *heldError) (reply, error) {
 	return response, cmp.Or(err, c.audit(tx, held.at, reply{}))
 }
 
-// declareNewPlan makes the gates count the hosts for which a resume accepts another plan. An earlier approval does not cover that.
+// declareNewPlan makes the gates count the hosts for which a write that lets ro go on accepts another plan. An earlier approval does not
+// cover that. c.rollout is ro after the write.
 func (c *call) declareNewPlan(tx *state.Tx, ro *model.RolloutRow) error {
-	if len(orchestrate.GatesOf(tx, ro.OrgID)) == 0 {
+	accepts := ro.Plan != "" && c.rollout.Halt == "" && (tx.IsDryRun() || c.query.Has(spec.ParamPlan))
+	if !accepts || len(orchestrate.GatesOf(tx, ro.OrgID)) == 0 {
 		return nil
 	}
 	err := c.world().CheckPlan(c.req.Context(), tx.Before(), ro)

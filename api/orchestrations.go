@@ -92,6 +92,9 @@ func controlOrchestration(c *call, tx *state.Tx, at scope, verb string) (any, er
 	if c.rollout, err = rollout.ControlRun(tx, ro, verb); err != nil {
 		return nil, err
 	}
+	if err := c.declareNewPlan(tx, ro); err != nil {
+		return nil, err
+	}
 	if tx.IsDryRun() && ro.Plan != "" && ro.Halt != "" && c.rollout.Halt == "" { // its id accepts what the remaining hosts would get
 		c.selection, err = c.world().PreviewRest(tx, *ro, at.mayRead)
 	}
@@ -163,6 +166,12 @@ func (at scope) checkProcedures(tx *state.Tx) error {
 	return nil
 }
 
+// triggered is what a write has started through settings.
+type triggered struct {
+	runs       []*model.RolloutRow
+	operations []model.PlanOperations // only in a dry run
+}
+
 // triggerRuns starts the orchestrations whose settings a write has changed. Call it after beginRollout.
 func (c *call) triggerRuns(tx *state.Tx, at scope) (err error) {
 	if at.org == nil || c.partOfSite || !c.flag("trigger_orchestration_handler", true) {
@@ -177,13 +186,13 @@ func (c *call) triggerRuns(tx *state.Tx, at scope) (err error) {
 		const why = "the setting triggers an orchestration that cannot run, so nothing was done (trigger_orchestration_handler=false leaves it out): "
 		return &model.Error{Code: refused.Code, Messages: append([]string{why + refused.Messages[0]}, refused.Messages[1:]...)}
 	}
-	c.triggered = runs
+	c.triggered = triggered{runs, rollout.TriggeredOperations(tx)}
 	return nil
 }
 
 // triggerWarnings names the runs that a write has triggered.
 func (c *call) triggerWarnings(dryRun bool) (all []string) {
-	for _, ro := range c.triggered {
+	for _, ro := range c.triggered.runs {
 		if dryRun {
 			all = append(all, "this would start orchestration "+ro.Orchestration.Name)
 		} else {

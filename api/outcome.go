@@ -40,7 +40,7 @@ type outcome struct {
 	charged string            // id of the organization whose quota the request uses
 	rollout *model.RolloutRow // of the write; nil if it changes no host
 
-	triggered []*model.RolloutRow // the runs of orchestrations that the write has started through settings
+	triggered triggered
 
 	committed       bool       // the request has changed something
 	deferChanges    bool       // the write is repeated, and leaves its changes to a deferred plan

@@ -62,10 +62,13 @@ func (c *call) checkPlan(tx *state.Tx) (orchestrate.Digests, error) {
 	return now.Hosts, c.comparePlan(tx.Before(), now)
 }
 
-// bindRollout makes the write's rollout compare each host with the result of checkPlan.
+// bindRollout makes the write's rollout, or those of its pipeline, compare each host with the result of checkPlan.
 func (c *call) bindRollout(tx *state.Tx, hosts orchestrate.Digests) error {
-	if hosts == nil || c.rollout == nil {
+	switch {
+	case hosts == nil:
 		return nil
+	case c.rollout == nil:
+		return c.world().BindSteps(c.req.Context(), tx)
 	}
 	return rollout.Bind(tx, c.rollout.Key(), hosts)
 }

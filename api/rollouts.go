@@ -205,12 +205,12 @@ func (c *call) controlRollout(tx *state.Tx, at scope, verb string) (any, error) 
 	if err != nil {
 		return nil, err
 	}
-	bound := verb == rollout.VerbResume && ro.Plan != ""
-	if bound && (tx.IsDryRun() || c.query.Has(spec.ParamPlan)) {
+	if verb == rollout.VerbResume || ro.Orchestration != nil { // a retry also resumes an orchestration
 		if err := c.declareNewPlan(tx, ro); err != nil {
 			return nil, err
 		}
 	}
+	bound := verb == rollout.VerbResume && ro.Plan != ""
 	switch {
 	case bound && tx.IsDryRun():
 		c.selection, err = c.world().PreviewRest(tx, *ro, at.mayRead)

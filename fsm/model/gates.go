@@ -161,7 +161,7 @@ func parseClock(text string) int {
 func (w window) opens(now time.Time) time.Time {
 	year, month, today := now.In(w.zone).Date()
 	for day := today - 1; ; day++ {
-		from, to := time.Date(year, month, day, 0, w.from, 0, 0, w.zone), time.Date(year, month, day, 0, w.to, 0, 0, w.zone)
+		from, to := w.reached(year, month, day, w.from), w.reached(year, month, day, w.to)
 		// The start of summer time can leave nothing of a window.
 		if !w.days[time.Date(year, month, day, 0, 0, 0, 0, time.UTC).Weekday()] || !now.Before(to) || !from.Before(to) {
 			continue
@@ -171,6 +171,20 @@ func (w window) opens(now time.Time) time.Time {
 		}
 		return now
 	}
+}
+
+// reached returns when the clocks of the zone first reach a minute of a day. For a time that summer time skips or repeats, time.Date may be
+// an hour earlier or later.
+func (w window) reached(year int, month time.Month, day, minute int) time.Time {
+	clock := time.Date(year, month, day, 0, minute, 0, 0, time.UTC)
+	_, before := clock.Add(-24 * time.Hour).In(w.zone).Zone()
+	at := clock.Add(-time.Duration(before) * time.Second).In(w.zone)
+	_, after := at.Zone()
+	if after == before {
+		return at
+	}
+	changed, _ := at.ZoneBounds()
+	return slices.MaxFunc([]time.Time{changed, clock.Add(-time.Duration(after) * time.Second)}, time.Time.Compare)
 }
 
 // ParseAt returns the time at which a write is to run: a date with a time, or the next "[DAYS] HH:MM [ZONE]". zone is the default. Error: Invalid.

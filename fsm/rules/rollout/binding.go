@@ -154,6 +154,23 @@ func Bind(tx *state.Tx, key string, hosts orchestrate.Digests) (err error) {
 	return state.Put(tx, ro)
 }
 
+// BindSteps is Bind for the orchestrations of a pipeline that a transaction begins. Call it once the plan of the transaction is compared.
+func (w World) BindSteps(ctx context.Context, tx *state.Tx) error {
+	for _, ro := range state.Created[model.RolloutRow](tx) {
+		if ro.Orchestration == nil || ro.Orchestration.Pipeline == "" {
+			continue
+		}
+		hosts, err := w.turnDigests(ctx, tx, ro)
+		if err != nil {
+			return err
+		}
+		if err := Bind(tx, ro.Key(), hosts); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // differs reports whether the turn of a host would now do something other than its plan has shown.
 func (w World) differs(view *state.View, ro *model.RolloutRow, row *model.RolloutHostRow) (bool, error) {
 	// With changes before its turn, the host links to one that has had its own. Then the rollout itself causes the difference.

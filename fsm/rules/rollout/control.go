@@ -197,6 +197,9 @@ func Control(tx *state.Tx, old *model.RolloutRow, verb, hostID string) (*model.R
 	}
 	ro := *s.RolloutRow
 	ro.Active, ro.Epoch, ro.Expires = true, tx.Epoch(), time.Time{}
+	if verb == VerbRetry { // it passes the gates by itself
+		ro.Clearance.Emergency = false
+	}
 	if verb == VerbRetry && ro.Orchestration != nil { // it goes on by itself once the hosts have succeeded
 		ro.Halt, ro.Reason = "", ""
 		gate.Declare(tx, ro.Orchestration.OtherHosts(), nil)

@@ -20,7 +20,7 @@ type pacer struct {
 
 func newPacer(r state.Reader, ro *model.RolloutRow) pacer {
 	p := pacer{r: r, ro: ro, places: map[string]*gate.Places{}}
-	if ro.Clearance.Emergency || actionOf(ro).harmless {
+	if ro.Clearance.Emergency || changesNoMachine(ro, ro.Waves) {
 		return p
 	}
 	if p.gates = orchestrate.GatesOf(r, ro.OrgID); len(p.gates) == 0 || actionOf(ro).executes() {
@@ -110,9 +110,14 @@ func editsDescription(ro *model.RolloutRow) bool {
 	return actionOf(ro).reversible || ro.Action.Action == actionRevert || ro.Action.Action == "delete"
 }
 
+// changesNoMachine reports whether no gate applies to a rollout with some waves. A check is a command, whatever the action is.
+func changesNoMachine(ro *model.RolloutRow, waves model.Waves) bool {
+	return actionOf(ro).harmless && waves.Check == ""
+}
+
 // prepareGates shows the gates what a new rollout of an action will do. It carries an edit out on its first hosts; carryOutGated covers the others.
-func (w World) prepareGates(tx *state.Tx, ro *model.RolloutRow, ids []string) error {
-	if actionOf(ro).harmless {
+func (w World) prepareGates(tx *state.Tx, ro *model.RolloutRow, ids []string, waves model.Waves) error {
+	if changesNoMachine(ro, waves) {
 		gate.Exempt(tx, ro)
 		return nil
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/gate"
@@ -45,6 +46,10 @@ func (w World) StartRun(tx *state.Tx, req RunRequest) (ro *model.RolloutRow, fou
 				operations[i].Script = ""
 			}
 			shown = max(shown, len(operations))
+			if check := ro.Waves.Check; check != "" && len(operations) > 0 { // the plan of a pipeline or a trigger has no waves
+				pending := progress(model.RolloutPending, time.Time{}, time.Time{})
+				operations = append(operations, model.OperationProgress{Position: len(operations), Title: "Check", Command: check, Progress: pending})
+			}
 			found.Operations = append(found.Operations, model.PlanOperations{Host: environmentName(tx, h.EnvID()) + "/" + h.Name, Operations: operations})
 		}
 	}

@@ -70,7 +70,7 @@ func (w World) start(tx *state.Tx, ro *model.RolloutRow, hosts []*model.HostRow,
 	if err := w.try(tx, &tried, ids, waves.Canary); err != nil {
 		return found, err
 	}
-	if err := w.prepareGates(tx, ro, ids); err != nil {
+	if err := w.prepareGates(tx, ro, ids, waves); err != nil {
 		return found, err
 	}
 	k := actionOf(ro)

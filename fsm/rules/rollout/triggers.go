@@ -36,13 +36,22 @@ func (w World) Trigger(tx *state.Tx, orgID string, write *model.RolloutRow, auth
 		if write != nil {
 			req.after = write.ID
 		}
-		ro, _, err := w.StartRun(tx, req)
+		ro, found, err := w.StartRun(tx, req)
 		if err != nil {
 			return nil, err
+		}
+		for _, operations := range found.Operations {
+			operations.Step = o.Name
+			tx.Note(operations)
 		}
 		runs = append(runs, ro)
 	}
 	return runs, nil
+}
+
+// TriggeredOperations returns what the runs would do that Trigger has started in a dry run.
+func TriggeredOperations(tx *state.Tx) []model.PlanOperations {
+	return state.Notes[model.PlanOperations](tx)
 }
 
 // Impact returns the orchestrations that a change of a setting would start, with the hosts that the actor may change.

@@ -73,10 +73,10 @@ function decide(org, request, action) {
 }
 
 /** Command shows what a request runs on its hosts, which no step of the plan has in full. */
-function Command({ command: { argv = [], script, as } }) {
+function Command({ title = "Command", command: { argv = [], script, as } }) {
   const text = [argv.map(shellWord).join(" "), script].filter(Boolean).join("\n\n");
   return html`
-    <${Card} title="Command" note="as ${as || "root"}"><pre class="code" tabindex="0" role="group" aria-label="Command">${text}</pre><//>
+    <${Card} title=${title} note="as ${as || "root"}"><pre class="code" tabindex="0" role="group" aria-label=${title}>${text}</pre><//>
   `;
 }
 
@@ -111,6 +111,7 @@ function One({ org, id }) {
       <${ErrorMessage} error=${request.error || request.planError} />
       <div class="stack">
         ${request.command && html`<${Command} command=${request.command} />`}
+        ${request.plan?.waves?.check && html`<${Command} title="Check" command=${{ script: request.plan.waves.check }} />`}
         ${request.plan && html`<${Card}><${Plan} plan=${request.plan} /><//>`}
       </div>
     `
