@@ -1,6 +1,7 @@
 package api_test
 
 import (
+	"regexp"
 	"strings"
 	"testing"
 
@@ -27,7 +28,8 @@ func TestInvitationRevealsNothingUntilAccepted(t *testing.T) {
 		var seen strings.Builder
 		levels := []string{"", "/environments/Dev", "/environments/Dev/hosts/web1"}
 		for _, at := range levels {
-			seen.WriteString(as("boss", "PUT", acme+at+"/groups/users?dry_run=true", `{"users": [{"username": "`+name+`"}]}`, 200))
+			plan := as("boss", "PUT", acme+at+"/groups/users?dry_run=true", `{"users": [{"username": "`+name+`"}]}`, 200)
+			seen.WriteString(regexp.MustCompile(`"id":"\w+"`).ReplaceAllString(plan, "")) // a keyed hash of the request
 			seen.WriteString(as("boss", "PUT", acme+at+"/groups/users", `{"users": [{"username": "`+name+`"}]}`, 200))
 		}
 		for _, at := range levels {

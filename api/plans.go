@@ -114,7 +114,7 @@ func (c *call) planID(tx *state.Tx, at scope) (string, error) {
 
 // planSecret returns the secret of plan ids, which all nodes have. That of an organization never changes.
 func planSecret(r state.Reader, at scope) []byte {
-	const purpose = "muster plans 1"
+	const purpose = "plan ids of Muster 1"
 	if at.org != nil {
 		if key, ok := state.Get[model.OrgKey](r, at.org.ID); ok {
 			return keyedHash(key.Seed, purpose)

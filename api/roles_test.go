@@ -28,7 +28,7 @@ func work(r spec.Route) string {
 		return "copy"
 	case verb == "reenrol", verb == "separate", r.Name == "host.machine.token": // the token gives the host's secrets
 		return "enrol"
-	case r.Name == "host.drift.adopt", r.Name == "hosts.run": // it reads a file of the machine
+	case r.Name == "host.drift.adopt", r.Name == "hosts.run", r.Name == "host.ssh.request": // it reads a file of the machine
 		return "enrol"
 	case r.Name == "platforms.machines.delete":
 		return "operate"
@@ -117,7 +117,7 @@ func (w *hostileSite) tryGroups(t *testing.T) {
 			if depth > 0 && work(r) == "copy" { // the copy needs rights at the parent
 				depth--
 			}
-			if r.Name == "rollouts.start" || strings.HasPrefix(r.Name, "rollouts.") || strings.HasPrefix(r.Name, "inventory.runs.") { // the rights at their hosts count
+			if slices.ContainsFunc([]string{"rollouts.", "inventory.runs.", "orchestrations.contexts.", "requests."}, func(p string) bool { return strings.HasPrefix(r.Name, p) }) { // the rights at their hosts count
 				depth = 2
 			}
 			want := "done"

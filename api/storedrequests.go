@@ -143,7 +143,7 @@ func reviewToApprove(c *call) error {
 	if err != nil {
 		return err
 	}
-	row, err := c.visibleRequest(view, at)
+	row, err := c.requestToApprove(view, at)
 	if err != nil {
 		return err
 	}
@@ -157,13 +157,19 @@ func reviewToApprove(c *call) error {
 	return err
 }
 
+// requestToApprove is visibleRequest for a caller who needs the right to make the write. Errors: NotFound, Forbidden.
+func (c *call) requestToApprove(r state.Reader, at scope) (*model.StoredRequestRow, error) {
+	row, err := c.visibleRequest(r, at)
+	if err == nil && !at.mayAtRequest(row, auth.Operate) {
+		return nil, model.Errorf(model.Forbidden, "your groups do not allow changes in all environments whose gates hold this request")
+	}
+	return row, err
+}
+
 func approveRequest(c *call, tx *state.Tx, at scope) (any, error) {
-	row, err := c.visibleRequest(tx, at)
+	row, err := c.requestToApprove(tx, at)
 	if err != nil {
 		return nil, err
-	}
-	if !at.mayAtRequest(row, auth.Operate) {
-		return nil, model.Errorf(model.Forbidden, "your groups do not allow changes in all environments whose gates hold this request")
 	}
 	if row, err = gate.Approve(tx, row.Key(), c.caller.jobActor(), c.gates.planID); err != nil {
 		return nil, err

@@ -167,11 +167,11 @@ func inFile() map[string]string {
 		"job": "", "group": "", "quota": "", "invitation": "",
 		"machine": machine, "drift": machine, "agent": machine, "presence": machine, "agentsync": machine, "alertmark": machine, "unlisted": machine, "machinework": machine, "hypervisor": machine, "machinetimeline": machine,
 		"hostsession": work, "applied": work, "notapplied": work, "waiver": work, "question": work,
-		"rollout": work, "rollouthost": work, "execution": work, "pipelinerun": work, "sitefolder": own,
+		"rollout": work, "rollouthost": work, "execution": work, "pipelinerun": work, "storedrequest": work, "gateuse": work, "sitefolder": own,
 		"change": work, "changecounter": work, "order": work, "request": work, "requestmark": work, "deferredplan": work, "deferredcounter": work, "deferredprogress": work,
 		"role": "", "membership": work, "hoststate": work, "hostcounts": work, "usage": work, "backup": own,
 		"bus": work, "delivery": work, "webhookhealth": work, "mail": work, "eventmark": work, "filelink": work,
-		"document": machine, "facts": machine, "documenthistory": machine, "run": work, "runanswers": work, "design": "loaded from a folder of their own",
+		"document": machine, "facts": machine, "documenthistory": machine, "documentversion": machine, "run": work, "runanswers": work, "design": "loaded from a folder of their own",
 		"enroltoken": own, "discovery": own, "applicationkey": own, "orgkey": own, "lastuse": own,
 		"user": people, "session": people, "loginkeys": people, "totp": people, "registration": people, "identity": people,
 	}

@@ -144,7 +144,7 @@ func (j *Job) Validate() error {
 	}
 	_, err := ParseTime("date", j.Date)
 	c.check(err)
-	if !bytes.HasPrefix(bytes.TrimSpace(j.Operation), []byte("{")) {
+	if op := bytes.TrimSpace(j.Operation); len(op) > 0 && string(op) != "null" && op[0] != '{' {
 		c.fail("operation is not an object: give one, such as {\"operation\": \"NONE\"}, or leave it out")
 	}
 	switch {

@@ -95,7 +95,7 @@ func (s RolloutState) Status() RunStatus {
 // Progress is how far a run is, or a part of it.
 type Progress struct {
 	Started  string       `json:"started,omitempty"`
-	Finished string       `json:"finished,omitempty"`
+	Finished string       `json:"finished,omitempty"` // when it ended
 	Status   RunStatus    `json:"status"`
 	State    RolloutState `json:"state"`            // more precise than the status; not in ComodIT's contract
 	Reason   string       `json:"reason,omitempty"` // why it waits, has stopped or was left out

@@ -20,8 +20,9 @@ func TestNoOtherCodeReplacesFiles(t *testing.T) {
 		"agent/store.go",                          // sets a damaged file aside
 		"agent/upgrade/upgrade.go",                // installs a binary after its trial
 		"cluster/keys.go",                         // sets a damaged file aside
-		"cluster/storage/snapshots.go",            // directories
+		"cluster/storage/sink.go",                 // directories
 		"cluster/storage/walsegment.go",           // a file that raft-wal has created
+		"cmd/muster/internal/serve/backups.go",    // directories
 		"cmd/muster/internal/serve/clusterapi.go", // directories
 		"cmd/muster/internal/serve/node.go",       // directories
 		"internal/atomicfile/atomicfile.go",

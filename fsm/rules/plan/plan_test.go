@@ -257,7 +257,7 @@ func TestLiveActionsRefused(t *testing.T) {
 		_, err := orchestrate.ApplyFile(tx, w.Org, h, "full", "z")
 		return err
 	})
-	w.Refused(model.Invalid, "use restart", func(tx *state.Tx) error {
+	w.Refused(model.Invalid, "use start, stop, restart", func(tx *state.Tx) error {
 		_, err := orchestrate.RunServiceAction(tx, w.Org, h, "full", "on", "kill")
 		return err
 	})

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"encoding/json"
+	"errors"
 	"reflect"
 	"slices"
 	"strings"
@@ -107,6 +108,7 @@ compatibility: [{type: debian, version: "12"}]`))
 		"job create j --action reapply -q app:web",
 		"host application configure web2 web -E Dev -f " + sh.file("c.yaml", "services: [{name: nginx}]"),
 		"notification webhook update hook -f " + sh.file("h.yaml", "{headers: [{name: A}], parameters: [{name: b}], properties: [{name: c, jsonPath: $.c}]}"),
+		"rollout pipeline create p -f " + sh.file("p.yaml", "stages: [{name: s, steps: [{name: t, webhook: hook}]}]"),
 		"notification update chat -f " + sh.file("n.yaml", "notifiableViews: [{actionType: a}]"),
 	} {
 		sh.ok(line)
@@ -204,7 +206,7 @@ func (p *fieldProbe) updateNotices(o *folder.Object, doc map[string]any, path []
 	var raw json.RawMessage
 	p.warned = false
 	err := p.cl.Call(p.t.Context(), op, &raw)
-	if err != nil && model.CodeOf(err) != model.Invalid && model.CodeOf(err) != model.Conflict {
+	if _, stored := errors.AsType[*client.StoredError](err); !stored && err != nil && model.CodeOf(err) != model.Invalid && model.CodeOf(err) != model.Conflict {
 		p.t.Fatalf("%s: %v", op.Name, err)
 	}
 	if err != nil || p.warned {

@@ -29,6 +29,12 @@ func helpGroups() map[string][]helpGroup {
 			{"Pending machines", "accept reject"},
 			{"Describe", "create update edit clone label move delete application platform distribution role group"},
 		},
+		"muster rollout": {
+			{"Look", "list show hosts output pending"},
+			{"Control", "pause resume cancel retry revert default"},
+			{"Requests that wait", "requests approve reject withdraw"},
+			{"Procedures", "orchestration pipeline"},
+		},
 		"muster cluster": {
 			{"Members", "status health token join leave remove transfer-leadership reset-time"},
 			{"Keys", "key rotate-gossip-key rotate-login-keys"},
