@@ -127,6 +127,8 @@ func (w *hostileSite) tryGroups(t *testing.T) {
 			case r.Name == "hostsessions.kill" && m.group != model.GroupAdmin: // the session is another user's
 				want = "hidden"
 			case r.Name == "hostsessions.kill": // they administer its host
+			case r.Name == "requests.withdraw": // the request is another user's
+				want = "refused"
 			case work(r) == "enrol" && m.depth > 0: // the host has a secret of the organization
 				want = "refused"
 			case r.Name == "host.machine.adopt" && m.depth > 0: // the machine may come from any environment
