@@ -1,6 +1,7 @@
 package api
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"maps"
@@ -277,6 +278,33 @@ func (c *call) ownKeys(tx *state.Tx) error {
 		}
 	}
 	return nil
+}
+
+// noteEditor records the caller in the jobs, orchestrations and pipelines that a write edits, since they may run in the name of others.
+func (c *call) noteEditor(tx *state.Tx) (err error) {
+	person := gate.Person(tx.Before(), c.caller.jobActor())
+	for _, e := range state.Changed[model.OrchestrationRow](tx) {
+		if e.New != nil {
+			row := *e.New
+			row.Editor = person
+			err = cmp.Or(err, state.Put(tx, &row))
+		}
+	}
+	for _, e := range state.Changed[model.PipelineRow](tx) {
+		if e.New != nil {
+			row := *e.New
+			row.Editor = person
+			err = cmp.Or(err, state.Put(tx, &row))
+		}
+	}
+	for _, e := range state.Changed[model.JobRow](tx) {
+		if e.New != nil && (e.Old == nil || !bytes.Equal(model.ToJSON(e.Old.Document), model.ToJSON(e.New.Document))) { // a run writes the row, too
+			row := *e.New
+			row.Editor = person
+			err = cmp.Or(err, state.Put(tx, &row))
+		}
+	}
+	return err
 }
 
 func requestSessions(c *call, tx *state.Tx, at scope) (any, error) {

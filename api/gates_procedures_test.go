@@ -5,8 +5,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/api"
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/fleet"
+	"github.com/muster-hq/muster/fsm/rules/jobs"
 	"github.com/muster-hq/muster/fsm/rules/rollout"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -77,4 +80,135 @@ func TestApproverSeesTheCommandsThatASettingTriggers(t *testing.T) {
 	g := newLabelledSite(t)
 	g.write("POST", inAcme+"/orchestrations/tier/handlers/", `{"name": "on", "triggers": ["port"]}`)
 	g.ask("bob", "GET", g.store("ann", "PUT", portOf, port("81"), "must approve"), "", 200, `"command":"env uptime"`)
+}
+
+// shipping is a pipeline of the orchestration reload.
+const shipping = `{"name": "ship", "stages": [{"name": "all", "steps": [{"name": "one", "orchestration": "reload"}]}]}`
+
+func TestLastEditorCannotApproveTheJobOfAnother(t *testing.T) {
+	for path, edit := range map[string]string{
+		"orchestrations/reload": `{"query": "name:h00"}`, "pipelines/ship": strings.Replace(shipping, "one", "two", 1), "jobs/j": `{"cron": "*/2 * * * *"}`,
+	} {
+		t.Run(path, func(t *testing.T) {
+			g := newGatedSite(t, 2, `{"approvalAbove": 0}`)
+			g.ask("bob", "POST", orchestrations, reloading, 201, "")
+			g.ask("bob", "POST", pipelines, shipping, 201, "")
+			g.ask("bob", "POST", inAcme+"/jobs/", `{"name": "j", "enabled": true, "cron": "* * * * *", "action": "RUN_PIPELINE", "input": "organizations/acme/pipelines/ship"}`, 201, "")
+			job := state.List[model.JobRow](g.db.Local(), model.ObjectsOf(g.Org))[0]
+			due := func() string {
+				g.Advance(2 * time.Minute)
+				g.Do(func(tx *state.Tx) error {
+					return jobs.RunDue(tx, job.ID, api.JobWorld(rollout.World{May: api.ActorMay}, &fleet.Index{}))
+				})
+				all, err := g.admin.ListStoredRequests(t.Context(), "acme")
+				if err != nil || len(all) == 0 {
+					t.Fatalf("%v, %v", all, err)
+				}
+				return requests + all[0].ID
+			}
+			earlier := due()
+			g.ask("ann", "PUT", inAcme+"/"+path, edit, 200, "")
+			g.ask("ann", "PUT", earlier+"/_approve", "", 409, "send it again")
+			later := due()
+			g.ask("ann", "PUT", later+"/_approve", "", 403, "the last to edit")
+			g.ask("admin", "PUT", later+"/_approve", "", 200, `"state":"done"`)
+		})
+	}
+}
+
+func TestLastEditorCannotApproveATrigger(t *testing.T) {
+	g := newLabelledSite(t)
+	g.ask("ann", "POST", orchestrations+"tier/handlers/", `{"name": "on", "triggers": ["port"]}`, 201, "")
+	g.ask("ann", "PUT", g.store("bob", "PUT", portOf, port("81"), "must approve")+"/_approve", "", 403, "the last to edit")
+}
+
+func TestApprovedTriggerStopsForAnEdit(t *testing.T) {
+	for tool, want := range map[string]model.RolloutState{"uptime": model.RolloutRunning, "halt": model.RolloutStopped} {
+		t.Run(tool, func(t *testing.T) {
+			g := newLabelledSite(t)
+			g.write("POST", orchestrations+"tier/handlers/", `{"name": "on", "triggers": ["port"]}`)
+			g.ask("bob", "PUT", g.store("ann", "PUT", portOf, port("81"), "must approve")+"/_approve", "", 200, `"state":"done"`)
+			g.ask("ann", "PUT", waveEnv+"/hosts/h00", `{"labels": {"tool": "`+tool+`"}}`, 200, "")
+			g.Settle()
+			g.ask("ann", "GET", orchestrations+"tier/contexts/", "", 200, `"state":"`+string(want)+`"`)
+			if begun := len(state.List[model.ExecutionRow](g.db.Local(), model.OpenExecutions)) > 0; begun != (want == model.RolloutRunning) {
+				t.Errorf("the command has begun: %t", begun)
+			}
+		})
+	}
+}
+
+func TestRetryOfAnApprovedRunKeepsItsCommands(t *testing.T) {
+	g := newLabelledSite(t)
+	g.write("PUT", orchestrations+"tier", `{"applicationsOperations": [{"application": "web", "handler": "reload"}, {"action": "command", "argv": ["env", "${_host.labels.tool}"]}]}`)
+	approved := func(path, body string) answer {
+		return g.ask("bob", "PUT", g.store("ann", "PUT", path, body, "must approve")+"/_approve", "", 200, `"state":"done"`)
+	}
+	g.Failing = []string{"h00"}
+	run := orchestrations + "tier/contexts/" + approved(orchestrations+"tier/_run", "").header.Get(spec.HeaderRollout)
+	g.Settle()
+	g.Failing = nil
+	for i, tool := range []string{"halt", "uptime"} {
+		g.ask("ann", "PUT", waveEnv+"/hosts/h00", `{"labels": {"tool": "`+tool+`"}}`, 200, "")
+		approved(run+"/_restart", "{}")
+		g.Settle()
+		g.ask("ann", "GET", run, "", 200, []string{"other commands than were approved", `"state":"running"`}[i])
+		if begun := len(state.List[model.ExecutionRow](g.db.Local(), model.OpenExecutions)); begun != i {
+			t.Errorf("with %s, %d commands have begun", tool, begun)
+		}
+	}
+}
+
+func TestPausedRolloutsCannotBeReleasedTogether(t *testing.T) {
+	g := newGatedSite(t, 2, `{"approvalAbove": 1}`)
+	var paused []string
+	for _, host := range []string{"h00", "h01"} {
+		paused = append(paused, g.write("POST", runOnHosts, `{"q": "name:`+host+`", "action": "reapply"}`))
+		g.write("PUT", paused[len(paused)-1]+"/_pause", "")
+		g.Advance(time.Hour)
+	}
+	g.write("PUT", paused[0]+"/_resume", "")
+	request := g.store("admin", "PUT", paused[1]+"/_resume", "", "would change 2 hosts")
+	g.expect(paused[1], "paused", hostCounts{Pending: 1})
+	g.ask("bob", "PUT", request+"/_approve", "", 200, `"state":"done"`)
+	g.expect(paused[1], "succeeded", hostCounts{Succeeded: 1})
+}
+
+// The runs begin before the gate is set, so that no approval covers them.
+func TestRunsGoOnOnlyThroughTheGates(t *testing.T) {
+	for _, procedure := range []string{"orchestrations/reload", "pipelines/ship"} {
+		for _, verb := range []string{"run", "resume", "restart", "skip"} {
+			t.Run(procedure+"/"+verb, func(t *testing.T) {
+				g := newGatedSite(t, 3, `{}`)
+				g.write("POST", orchestrations, reloading)
+				g.write("POST", pipelines, shipping)
+				settle := func() {
+					_, err := rollout.PipelineRunner{Store: g.db, World: g.Runner().World}.Step(t.Context(), state.NewWatchSet())
+					g.Must(err)
+					g.Settle()
+				}
+				path, body := inAcme+"/"+procedure, ""
+				switch verb {
+				case "run":
+					path += "/_run"
+				case "resume":
+					path = g.startProcedure(path)
+					g.write("PUT", path+"/_pause", "")
+					path += "/_resume"
+				default:
+					g.Failing = []string{"h01"}
+					path, body = g.startProcedure(path)+"/_restart", string(model.ToJSON(model.RestartRequest{SkipError: verb == "skip"}))
+					settle()
+					g.Failing = nil
+				}
+				g.write("PUT", waveEnv, `{"gates": {"approvalAbove": 0}}`)
+				request := g.store("ann", "PUT", path, body, "must approve")
+				settle()
+				g.ExpectFiles("h02")
+				g.ask("bob", "PUT", request+"/_approve", "", 200, `"state":"done"`)
+				settle()
+				g.ExpectFiles("h02", "listen 80;")
+			})
+		}
+	}
 }

@@ -83,7 +83,7 @@ func notProbed() []string {
 
 		"host.drift.adopt", "host.ssh.request", "requests.approve",
 
-		// The site's runs are still open, so these fail. The last five can reach machines, and need samples.
+		// The site's runs are still open, so these fail. The last five can reach machines: see TestRunsGoOnOnlyThroughTheGates.
 		"pipelines.delete", "webhooks.delete",
 		"pipelines.run", "pipelines.contexts.resume", "pipelines.contexts.restart", "orchestrations.contexts.resume", "orchestrations.contexts.restart",
 	}

@@ -62,13 +62,13 @@ func (c *call) checkPlan(tx *state.Tx) (orchestrate.Digests, error) {
 	return now.Hosts, c.comparePlan(tx.Before(), now)
 }
 
-// bindRollout makes the write's rollout, or those of its pipeline, compare each host with the result of checkPlan.
+// bindRollout makes the write's rollout, and those of its pipeline or triggers, compare each host with the result of checkPlan.
 func (c *call) bindRollout(tx *state.Tx, hosts orchestrate.Digests) error {
-	switch {
-	case hosts == nil:
+	if hosts == nil {
 		return nil
-	case c.rollout == nil:
-		return c.world().BindSteps(c.req.Context(), tx)
+	}
+	if err := c.world().BindSteps(c.req.Context(), tx); err != nil || c.rollout == nil {
+		return err
 	}
 	return rollout.Bind(tx, c.rollout.Key(), hosts)
 }

@@ -198,6 +198,9 @@ func (c *call) checkedWrite(tx *state.Tx, write writeFunc) (at scope, value any,
 	if err := at.checkProcedures(tx); err != nil {
 		return at, nil, err
 	}
+	if err := c.noteEditor(tx); err != nil {
+		return at, nil, err
+	}
 	if err := c.checkPlatformWrites(tx, at); err != nil {
 		return at, nil, err
 	}

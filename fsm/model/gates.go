@@ -191,7 +191,9 @@ func (w window) reached(year int, month time.Month, day, minute int) time.Time {
 func ParseAt(text string, now time.Time, zone *time.Location) (time.Time, error) {
 	at, err := ParseTime("at", text)
 	if err != nil {
-		at, err = time.ParseInLocation("2006-01-02 15:04", text, zone)
+		if at, err = time.Parse("2006-01-02 15:04", text); err == nil {
+			at = window{zone: zone}.reached(at.Year(), at.Month(), at.Day(), at.Hour()*60+at.Minute())
+		}
 	}
 	if w, clock, ok := parseWeekly(text, zone); ok && parseClock(clock) >= 0 {
 		w.from, w.to = parseClock(clock), parseClock(clock)+2*60 // longer than the hour that summer time skips

@@ -59,6 +59,17 @@ func TestAtIsTheNextSuchTimeWithinAWeek(t *testing.T) {
 	}
 }
 
+func TestDateInASkippedHourIsNotEarly(t *testing.T) {
+	t.Parallel()
+	zone, err := time.LoadLocation("America/New_York")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got, err := ParseAt("2026-03-08 02:30", utc(t, "2026-03-07 12:00"), zone); err != nil || !got.Equal(utc(t, "2026-03-08 07:00")) {
+		t.Errorf("%s, %v; want the end of the skipped hour", got, err)
+	}
+}
+
 func TestGatesWeaken(t *testing.T) {
 	t.Parallel()
 	a, b := "sat 02:00-06:00", "sun 02:00-06:00"

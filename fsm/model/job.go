@@ -258,6 +258,7 @@ type JobRow struct {
 	Skipped  bool      `json:"skipped,omitempty"` // no host matched in the last run
 
 	PipelineRun string `json:"pipelineRun,omitempty"` // id of the run of a pipeline that it began last
+	Editor      string `json:"editor,omitempty"`      // id of the person who wrote it last
 }
 
 // Table names the table of jobs.

@@ -228,6 +228,7 @@ type OrchestrationRow struct {
 	Query       string                 `json:"query,omitempty"`
 	Waves       Waves                  `json:"waves,omitzero"`
 	Handlers    []OrchestrationHandler `json:"handlers,omitempty"`
+	Editor      string                 `json:"editor,omitempty"` // id of the person who wrote it last
 }
 
 // Table names the table of orchestrations.

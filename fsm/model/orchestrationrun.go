@@ -13,7 +13,8 @@ type OrchestrationRun struct {
 	Operations []RunOperation `json:"operations"`
 	Author     JobActor       `json:"author"` // whose present rights each operation needs
 
-	After string `json:"after,omitempty"` // id of the rollout of the write that has triggered it, until that has ended
+	After     string `json:"after,omitempty"`     // id of the rollout of the write that has triggered it, until that has ended
+	Triggered bool   `json:"triggered,omitempty"` // a setting has started it
 	// Pipeline is the id of the run of a pipeline, until the turn of this step comes.
 	Pipeline string `json:"pipeline,omitempty"`
 }
@@ -43,9 +44,10 @@ func RunsOf(id string) string { return "runs/" + id }
 
 // Turn is how far a host is with the operations of an orchestration.
 type Turn struct {
-	Position int               `json:"position"`        // of the host in the run
-	Left     int               `json:"left"`            // operations that have not begun
-	Begun    []OperationResult `json:"begun,omitempty"` // only the last can be running or failed
+	Position int               `json:"position"`           // of the host in the run
+	Left     int               `json:"left"`               // operations that have not begun
+	Begun    []OperationResult `json:"begun,omitempty"`    // only the last can be running or failed
+	Commands string            `json:"commands,omitempty"` // digest of its commands when it began; only in an approved run
 }
 
 // Last returns the operation that has begun last, or nil.

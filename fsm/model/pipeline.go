@@ -74,6 +74,7 @@ type PipelineRow struct {
 	Object
 	Description string     `json:"description,omitempty"`
 	Stages      []StageRow `json:"stages,omitempty"`
+	Editor      string     `json:"editor,omitempty"` // id of the person who wrote it last
 }
 
 // StageRow is a stage in the row of its pipeline.

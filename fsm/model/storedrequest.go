@@ -51,6 +51,7 @@ type StoredRequestRow struct {
 	Gated   []string `json:"gated,omitempty"` // ids of the environments whose gates apply
 	Hosts   int      `json:"hosts,omitempty"` // that it changes there
 	Reasons []string `json:"reasons,omitempty"`
+	Editors []string `json:"editors,omitempty"` // ids of the persons who last wrote what it runs
 
 	At       time.Time `json:"at,omitzero"` // before which it does not run
 	Approver string    `json:"approver,omitempty"`

@@ -20,6 +20,22 @@ type declared struct {
 // work as JSON, or is nil. A stored request fails if it differs.
 func Declare(tx *state.Tx, hostIDs []string, binds any) { tx.Note(declared{hostIDs, binds}) }
 
+// editor is the id of a person who has written what a transaction runs.
+type editor string
+
+// WrittenBy notes who last wrote a job, an orchestration or a pipeline that a transaction runs. That person cannot approve it.
+func WrittenBy(tx *state.Tx, person string) { tx.Note(editor(person)) }
+
+func editorsOf(tx *state.Tx) (ids []string) {
+	for _, id := range state.Notes[editor](tx) {
+		if id != "" {
+			ids = append(ids, string(id))
+		}
+	}
+	slices.Sort(ids)
+	return slices.Compact(ids)
+}
+
 // Include makes the gates count what a trial has done, as if tx had done it.
 func Include(tx, trial *state.Tx, orgID string) error {
 	e, err := effectsOf(trial, orgID)
@@ -241,11 +257,11 @@ func Rollouts(tx *state.Tx) (all []*model.RolloutRow) {
 }
 
 // Binding returns a digest of what a transaction does apart from the changes in its plan: its actions with their hosts, the work of drivers,
-// and gates. An approval holds only for the same digest.
+// editors, and gates. An approval holds only for the same digest.
 func Binding(tx *state.Tx) (string, error) {
 	hosts, err := chosenHosts(tx)
 	slices.Sort(hosts)
-	parts := []any{slices.Compact(hosts)}
+	parts := []any{slices.Compact(hosts), editorsOf(tx)}
 	for _, d := range state.Notes[declared](tx) {
 		parts = append(parts, d.binds)
 	}

@@ -42,6 +42,7 @@ type Verdict struct {
 	Notes     []string  // about hosts that will wait in its rollout
 
 	effects effects
+	editors []string
 }
 
 // Holds reports whether the transaction must not be committed now.
@@ -61,7 +62,7 @@ func Examine(tx *state.Tx, req Request) (Verdict, error) {
 	if err != nil || len(e.hosts) == 0 {
 		return Verdict{}, err
 	}
-	v, all := Verdict{Gated: slices.Sorted(maps.Keys(e.hosts)), effects: e}, map[string]bool{}
+	v, all := Verdict{Gated: slices.Sorted(maps.Keys(e.hosts)), effects: e, editors: editorsOf(tx)}, map[string]bool{}
 	for _, envID := range v.Gated {
 		maps.Copy(all, e.hosts[envID])
 		if req.Emergency != "" {

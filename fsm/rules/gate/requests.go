@@ -69,7 +69,7 @@ func hold(tx *state.Tx, row *model.StoredRequestRow, v Verdict) error {
 	if !v.Approval {
 		return state.Put(tx, row)
 	}
-	row.State = model.RequestWaiting
+	row.State, row.Editors = model.RequestWaiting, v.editors
 	return cmp.Or(state.Put(tx, row), report(tx, row.OrgID, "request "+row.ID, fmt.Sprintf("request %s of %s in %s waits for approval: muster rollout requests %[1]s",
 		row.ID, row.Actor.Name, strings.Join(environmentNames(tx, row.Gated), ", "))))
 }
@@ -128,6 +128,9 @@ func CheckApprover(r state.Reader, row *model.StoredRequestRow, actor model.JobA
 		return model.Errorf(model.Forbidden, "an application key cannot approve: log in as a person")
 	case actor.UserID == row.Person:
 		return model.Errorf(model.Forbidden, "you cannot approve your own request, nor that of a key that you created: ask another person")
+	case slices.Contains(row.Editors, actor.UserID):
+		return model.Errorf(model.Forbidden, "you were the last to edit the job, orchestration or pipeline that this request runs: "+
+			"ask another person, or run it yourself and have that approved")
 	case now != model.RequestWaiting:
 		return model.Errorf(model.Conflict, "request %s does not wait for approval: its state is %s", row.ID, now)
 	}

@@ -136,6 +136,7 @@ func Run(tx *state.Tx, id string, actor model.JobActor, waves model.Waves, w Wor
 // run does the action of a job, and notes its rollout in j.
 func (w World) run(tx *state.Tx, j *model.JobRow, actor model.JobActor, waves model.Waves) (ro *model.RolloutRow, found model.Plan, err error) {
 	gate.Declare(tx, nil, workOf(&j.Document))
+	gate.WrittenBy(tx, j.Editor)
 	switch {
 	case j.Document.Query != "":
 		ro, found, err = w.runOnSelection(tx, j, actor, waves)

@@ -127,15 +127,24 @@ func (w World) turnDigest(view *state.View, ro model.RolloutRow, hostID string) 
 	if err != nil {
 		return ""
 	}
-	var commands []any // they have no tasks, and a job or an orchestration may be edited
-	if run := ro.Orchestration; run != nil {
-		h, _ := state.Get[model.HostRow](view, hostID) // carryOut has found it
-		for _, op := range run.Operations {
-			argv, _ := interpolate(view, op.Argv, h) // likewise
-			commands = append(commands, op, argv)
-		}
+	if ro.Orchestration != nil && ro.Orchestration.Triggered { // the write itself changes the host before its turn
+		digest = ""
 	}
-	return state.Digest(model.ToJSON([]any{digest, ro.Action, commands}))[:32]
+	return state.Digest(model.ToJSON([]any{digest, ro.Action, commandsDigest(view, ro.Orchestration, hostID)}))[:32]
+}
+
+// commandsDigest returns the digest of the operations of a run with the values of a host. Commands have no tasks. The run may be nil.
+func commandsDigest(r state.Reader, run *model.OrchestrationRun, hostID string) string {
+	h, ok := state.Get[model.HostRow](r, hostID)
+	if run == nil || !ok {
+		return ""
+	}
+	var commands []any
+	for _, op := range run.Operations {
+		argv, _ := interpolate(r, op.Argv, h) // the operation reports a bad value
+		commands = append(commands, op, argv)
+	}
+	return state.Digest(model.ToJSON(commands))[:32]
 }
 
 // Bind stores the result of Digests with the action that a transaction begins, or with a bound action that it resumes. Each host is
@@ -154,10 +163,10 @@ func Bind(tx *state.Tx, key string, hosts orchestrate.Digests) (err error) {
 	return state.Put(tx, ro)
 }
 
-// BindSteps is Bind for the orchestrations of a pipeline that a transaction begins. Call it once the plan of the transaction is compared.
+// BindSteps is Bind for the orchestrations that a transaction triggers, or begins in a pipeline. Call it once the plan of the transaction is compared.
 func (w World) BindSteps(ctx context.Context, tx *state.Tx) error {
 	for _, ro := range state.Created[model.RolloutRow](tx) {
-		if ro.Orchestration == nil || ro.Orchestration.Pipeline == "" {
+		if ro.Orchestration == nil || ro.Orchestration.Pipeline == "" && !ro.Orchestration.Triggered {
 			continue
 		}
 		hosts, err := w.turnDigests(ctx, tx, ro)

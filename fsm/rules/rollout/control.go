@@ -28,11 +28,13 @@ type status struct {
 	*model.RolloutRow
 	rows     []*model.RolloutHostRow
 	planning bool
+	inVain   bool // it is the run of an orchestration, and all its hosts were skipped
 	action   Action
 }
 
 func load(r state.Reader, ro *model.RolloutRow) status {
 	s := status{RolloutRow: ro, rows: state.List[model.RolloutHostRow](r, model.ObjectsOf(ro.Key())), planning: planning(r, ro), action: actionOf(ro)}
+	s.inVain = ro.Orchestration != nil && !slices.ContainsFunc(s.rows, func(row *model.RolloutHostRow) bool { return row.State != model.RolloutSkipped })
 	if halt := ro.HaltIn(r.Epoch()); halt != ro.Halt && s.state().Open() {
 		restored := *ro
 		restored.Halt, restored.Reason = halt, "the cluster was restored or began a new epoch: check that it was not cancelled or reverted meanwhile"
@@ -91,7 +93,7 @@ func (s status) state() model.RolloutState {
 		return model.RolloutRunning
 	case s.Outcome != "":
 		return s.Outcome
-	case s.has(model.RolloutFailed):
+	case s.has(model.RolloutFailed) || s.inVain:
 		return model.RolloutFailed
 	case s.has(model.RolloutCancelled):
 		return model.RolloutCancelled
@@ -203,6 +205,11 @@ func Control(tx *state.Tx, old *model.RolloutRow, verb, hostID string) (*model.R
 	if verb == VerbRetry && ro.Orchestration != nil { // it goes on by itself once the hosts have succeeded
 		ro.Halt, ro.Reason = "", ""
 		gate.Declare(tx, ro.Orchestration.OtherHosts(), nil)
+	}
+	if verb == VerbResume || verb == VerbRetry && ro.Orchestration != nil {
+		if err := s.declareRest(tx); err != nil {
+			return nil, err
+		}
 	}
 	switch {
 	case verb == VerbPause:

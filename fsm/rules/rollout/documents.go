@@ -14,6 +14,9 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
+// allSkipped is why a run has failed although no host has.
+const allSkipped = "all its hosts were skipped"
+
 // Viewer shows the rollouts of an organization to one caller.
 type Viewer struct {
 	State state.Reader
@@ -157,7 +160,9 @@ func (v Viewer) describe(all, s status) model.Rollout {
 	}
 	switch {
 	case !doc.State.Open():
-		doc.Ended = model.FormatTime(ended)
+		if doc.Ended = model.FormatTime(ended); s.inVain && s.Outcome == "" {
+			doc.Reason = allSkipped
+		}
 	case s.Orchestration != nil && s.Outcome != "":
 		doc.Reason = "cancelled: operations that have begun finish first"
 	case s.Halt == "" && runWaits(s.RolloutRow) != "":

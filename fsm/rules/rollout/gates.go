@@ -115,6 +115,22 @@ func changesNoMachine(ro *model.RolloutRow, waves model.Waves) bool {
 	return actionOf(ro).harmless && waves.Check == ""
 }
 
+// declareRest makes the gates count the hosts that remain when a rollout goes on. Otherwise a person could collect paused rollouts, and
+// release them together.
+func (s status) declareRest(tx *state.Tx) error {
+	if c := s.Clearance; c.Approved || c.Emergency || c.AnyTime || changesNoMachine(s.RolloutRow, s.Waves) || len(orchestrate.GatesOf(tx, s.OrgID)) == 0 {
+		return nil
+	}
+	ids, err := awaitingTurn(tx.Before(), s.RolloutRow)
+	for _, row := range s.where(func(row *model.RolloutHostRow) bool { return s.stateOf(row).Open() }) {
+		ids = append(ids, row.HostID)
+	}
+	if len(ids) > 0 {
+		gate.Declare(tx, append(ids, s.Orchestration.OtherHosts()...), nil)
+	}
+	return err
+}
+
 // prepareGates shows the gates what a new rollout of an action will do. It carries an edit out on its first hosts; carryOutGated covers the others.
 func (w World) prepareGates(tx *state.Tx, ro *model.RolloutRow, ids []string, waves model.Waves) error {
 	if changesNoMachine(ro, waves) {

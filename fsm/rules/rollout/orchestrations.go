@@ -24,6 +24,7 @@ type RunRequest struct {
 	Waves         model.Waves      // the fields that are set replace the orchestration's
 
 	after, pipeline string // see model.OrchestrationRun
+	triggered       bool
 }
 
 // StartRun stores the rollout of an orchestration, if the author has the rights to all its operations. The results are those of Start.
@@ -35,6 +36,9 @@ func (w World) StartRun(tx *state.Tx, req RunRequest) (ro *model.RolloutRow, fou
 		return nil, found, err
 	}
 	gate.Declare(tx, ro.Orchestration.OtherHosts(), nil)
+	if old, ok := state.Get[model.OrchestrationRow](tx.Before(), ro.Orchestration.ID); ok { // an edit in this write is the author's
+		gate.WrittenBy(tx, old.Editor)
+	}
 	waves := ro.Waves
 	waves.Author = req.Author
 	if found, err = w.start(tx, ro, hosts, waves); err == nil && tx.IsDryRun() {
@@ -72,7 +76,9 @@ func (w World) planRun(r state.Reader, ro *model.RolloutRow, req RunRequest) (_ 
 		return nil, model.Errorf(model.Invalid, "orchestration %q has no hosts: give it a query that matches some, or host groups with hosts", o.Name)
 	}
 	ro.Title, ro.Action = "Orchestration "+o.Name, &model.HostAction{Action: actionOrchestration}
-	ro.Orchestration = &model.OrchestrationRun{ID: o.ID, Name: o.Name, Version: o.Version, Author: req.Author, After: req.after, Pipeline: req.pipeline}
+	ro.Orchestration = &model.OrchestrationRun{
+		ID: o.ID, Name: o.Name, Version: o.Version, Author: req.Author, After: req.after, Triggered: req.triggered, Pipeline: req.pipeline,
+	}
 	ro.Waves = model.Waves{ // even with the batch all, so that its hosts wait for runs of the same orchestration
 		Batch: cmp.Or(req.Waves.Batch, o.Waves.Batch, "1"), MaxFailures: cmp.Or(req.Waves.MaxFailures, o.Waves.MaxFailures, 1),
 		Canary: req.Waves.Canary, Check: cmp.Or(req.Waves.Check, o.Waves.Check), Soak: cmp.Or(req.Waves.Soak, o.Waves.Soak),
@@ -268,7 +274,7 @@ func ControlRun(tx *state.Tx, old *model.RolloutRow, verb string) (*model.Rollou
 	}
 	ro := *old
 	ro.Active, ro.Epoch, ro.Halt, ro.Reason = true, tx.Epoch(), "", ""
-	return &ro, state.Put(tx, &ro)
+	return &ro, cmp.Or(s.declareRest(tx), state.Put(tx, &ro))
 }
 
 func errVerb(verb, id string, now model.RolloutState, verbs []string) error {

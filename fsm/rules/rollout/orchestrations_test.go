@@ -280,6 +280,19 @@ func TestOperationsWithoutWorkAreSkipped(t *testing.T) {
 	p.expectStatus(id, model.RunStopped, "the application is not installed")
 }
 
+func TestRunThatSkipsAllHostsFails(t *testing.T) {
+	t.Parallel()
+	p := newProcedures(t)
+	id := p.run(p.define("roll", `"applicationsOperations": [{"application": "web", "handler": "reload"}]`))
+	for _, host := range p.Names {
+		p.Do(func(tx *state.Tx) error {
+			return orchestrate.UninstallApplication(tx, p.Org, p.IDs[host], "web", orchestrate.Trigger{})
+		})
+	}
+	p.Settle()
+	p.expectStatus(id, model.RunError, "all its hosts were skipped")
+}
+
 func TestRunIsRefusedWithoutRightsOrValues(t *testing.T) {
 	t.Parallel()
 	p := newProcedures(t)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/gate"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -26,6 +27,7 @@ func (w World) StartPipeline(tx *state.Tx, p *model.PipelineRow, author model.Jo
 	if err := endEarlierRun(tx, p); err != nil {
 		return nil, found, err
 	}
+	gate.WrittenBy(tx, p.Editor)
 	for _, stage := range p.Stages {
 		for _, step := range stage.Steps {
 			planned, err := w.addStep(tx, run, stage.Name, step)
@@ -206,14 +208,17 @@ func pipelineVerbs(r state.Reader, run *model.PipelineRunRow) []string {
 		return []string{VerbResume, VerbCancel}
 	}
 	step := run.Steps[run.At]
-	if s, ok := rolloutOf(r, run, step); step.Rollout != "" && (!ok || s.Outcome != "") {
+	if s, ok := rolloutOf(r, run, step); step.Rollout != "" && (!ok || !s.canGoOn()) {
 		return []string{VerbCancel, VerbSkip}
 	}
 	return []string{VerbCancel, VerbRestart, VerbSkip}
 }
 
+// canGoOn reports whether the rollout of a step that has failed has hosts to continue with.
+func (s status) canGoOn() bool { return s.Outcome == "" && (!s.inVain || s.planning) }
+
 // ControlPipeline is ControlRun for the run of a pipeline. VerbSkip leaves out the failed hosts of an orchestration, a failed webhook, or an
-// orchestration that was cancelled. Error: Conflict.
+// orchestration that was cancelled or has skipped all hosts. Error: Conflict.
 func ControlPipeline(tx *state.Tx, old *model.PipelineRunRow, verb string) (*model.PipelineRunRow, error) {
 	view := tx.Before()
 	if verbs := pipelineVerbs(view, old); !slices.Contains(verbs, verb) {
@@ -232,12 +237,17 @@ func ControlPipeline(tx *state.Tx, old *model.PipelineRunRow, verb string) (*mod
 		if orchestrates && slices.Contains(s.runVerbs(view), verb) {
 			_, err = ControlRun(tx, s.RolloutRow, verb)
 		}
-	case orchestrates && s.Outcome == "":
+	case orchestrates && s.canGoOn():
 		_, err = ControlRun(tx, s.RolloutRow, verb)
 	case verb == VerbSkip:
 		endStep(tx, run, model.RolloutSkipped)
 	default:
 		step.State, step.Error, step.Ended = model.RolloutPending, "", time.Time{}
+	}
+	for _, rest := range old.Steps[old.At:] {
+		if s, ok := rolloutOf(view, old, rest); ok && verb != VerbPause && verb != VerbCancel {
+			err = cmp.Or(err, s.declareRest(tx))
+		}
 	}
 	if err != nil {
 		return nil, err
@@ -268,6 +278,8 @@ func endStep(tx *state.Tx, run *model.PipelineRunRow, result model.RolloutState)
 	case run.Outcome != "":
 	case run.At+1 < len(run.Steps):
 		run.At++
+	case !slices.ContainsFunc(run.Steps, func(step model.RunStep) bool { return step.State != model.RolloutSkipped }):
+		run.Outcome, run.Ended = model.RolloutCancelled, tx.Now()
 	default:
 		run.Outcome, run.Ended = model.RolloutSucceeded, tx.Now()
 	}

@@ -139,6 +139,20 @@ func TestPipelineWithFakeWebhookStopsAtEachFailure(t *testing.T) {
 	r.expect(model.RunStopped, "h02: deploy")
 }
 
+func TestPipelineWithFakeWebhookThatSkipsEverythingDoesNotSucceed(t *testing.T) {
+	t.Parallel()
+	r := newRelease(t)
+	r.failing = []string{"h00: deploy", "announce", "h03: deploy", "h01: deploy", "h02: deploy"}
+	// A step without a host that has succeeded must be skipped itself.
+	for _, done := range [][]string{{"h00: deploy"}, nil, {"announce"}, {"h03: deploy"}, {"h01: deploy"}, {"h02: deploy"}, nil} {
+		r.expect(model.RunError, done...)
+		r.control(rollout.VerbSkip)
+	}
+	if got := r.row().Outcome; got != model.RolloutCancelled {
+		t.Errorf("the outcome is %q", got)
+	}
+}
+
 func TestCancelledOrReplacedPipelineWithFakeWebhookLeavesNoRolloutOpen(t *testing.T) {
 	t.Parallel()
 	r := newRelease(t)

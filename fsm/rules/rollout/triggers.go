@@ -32,7 +32,7 @@ func (w World) Trigger(tx *state.Tx, orgID string, write *model.RolloutRow, auth
 		if len(hosts) == 0 {
 			continue
 		}
-		req := RunRequest{Orchestration: o, Author: author, Hosts: hosts}
+		req := RunRequest{Orchestration: o, Author: author, Hosts: hosts, triggered: true}
 		if write != nil {
 			req.after = write.ID
 		}

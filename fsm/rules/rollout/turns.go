@@ -115,7 +115,9 @@ func (w World) beginTurn(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutH
 		if moved(tx, row) {
 			return agents.EndRolloutHost(tx, row, model.RolloutCancelled, "it has moved to another environment since it was selected")
 		}
-		row.Started = tx.Now()
+		if row.Started = tx.Now(); ro.Clearance.Approved {
+			turn.Commands = commandsDigest(tx.Untracked(), ro.Orchestration, row.HostID)
+		}
 	}
 	if last := turn.Last(); last != nil && last.State == model.RolloutFailed {
 		turn.Begun, turn.Left, row.Changes = turn.Begun[:len(turn.Begun)-1], turn.Left+1, nil
@@ -138,6 +140,10 @@ func (w World) operate(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHos
 	for turn := row.Turn; turn.Left > 0; {
 		if operationWaits(tx, ro, row) != "" {
 			return state.Put(tx, row)
+		}
+		if turn.Commands != "" && turn.Commands != commandsDigest(tx.Untracked(), ro.Orchestration, row.HostID) {
+			return agents.EndRolloutHost(tx, row, model.RolloutFailed,
+				"its name, environment or labels make other commands than were approved: restore them and continue, or start a new run")
 		}
 		op := ro.Orchestration.Operations[len(turn.Begun)]
 		turn.Begun, turn.Left = append(turn.Begun, model.OperationResult{State: model.RolloutRunning, Started: tx.Now()}), turn.Left-1

@@ -158,6 +158,8 @@ func (s *session) waitForRollout() error {
 		case err != nil || controls == "cancel":
 		case end.Failed > 0:
 			return failedError(end.Failed, "change")
+		case end.State == model.RolloutFailed && end.Reason != "":
+			return &statusError{status: exitTasksFailed, err: errors.New(oneLine(end.Reason))}
 		case controls != "retry" && (end.Counts.Cancelled > 0 || end.State == model.RolloutStopped || end.State == model.RolloutReplaced):
 			return &statusError{status: exitTasksFailed, err: errors.New("the rollout has not reached all its hosts")}
 		}
