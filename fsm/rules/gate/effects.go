@@ -267,6 +267,9 @@ func Binding(tx *state.Tx) (string, error) {
 	}
 	var actions []string // the order of new rollouts is random
 	for _, ro := range Rollouts(tx) {
+		if ro.Action == nil && ro.Waves.Check == "" { // the plan shows all of it, and the dry run of a pipeline adds one for its changes
+			continue
+		}
 		action := []any{ro.Action, ro.Waves.Check}
 		if run := ro.Orchestration; run != nil {
 			action = append(action, run.ID, run.Operations)
