@@ -117,7 +117,7 @@ func TestEleventhSingleWriteNeedsApprovalOfAnotherPerson(t *testing.T) {
 	g.ask(first, "PUT", request+"/_approve", "", 403, "key cannot approve")
 	g.user("rita", "readonly", "acme")
 	g.ask("rita", "GET", request, "", 200, `"actions":[],"planError":"only a person who could make this write`)
-	g.ask("rita", "PUT", request+"/_approve", "", 403, "could make this write")
+	g.ask("rita", "PUT", request+"/_approve", "", 403, "do not allow changes")
 	g.ask("rita", "PUT", request+"/_reject", "", 403, "")
 	g.ask("bob", "GET", request, "", 200, `-listen 80;\n+listen 81;`)
 	if a := g.ask("bob", "PUT", request+"/_approve", "", 200, `"state":"done"`); a.header.Get(spec.HeaderRollout) == "" {
