@@ -25,10 +25,11 @@ const maxEmergency = 200
 
 // gating is what a request has to do with the gates of environments.
 type gating struct {
-	stored  *model.StoredRequestRow // that the call runs or reviews; nil for a request from a client
-	notes   []string                // for the plan of a dry run, or the warnings of a write
-	audited string                  // is added to the audit record
-	planID  string                  // of the stored request that the caller approves
+	continued *model.PipelineRunRow   // the run that the write continues
+	stored    *model.StoredRequestRow // that the call runs or reviews; nil for a request from a client
+	notes     []string                // for the plan of a dry run, or the warnings of a write
+	audited   string                  // is added to the audit record
+	planID    string                  // of the stored request that the caller approves
 
 	// Found by the dry run of a stored request.
 	binding string
@@ -106,7 +107,7 @@ func (c *call) checkGates(tx *state.Tx, at scope) error {
 		return c.hold(tx, at, v, later)
 	case stored != nil:
 		c.gates.audited = "; stored as request " + stored.ID
-		if err := gate.Finish(tx, stored.Key(), c.rolloutID()); err != nil {
+		if err := gate.Finish(tx, stored.Key(), c.rolloutID(), c.gates.continued); err != nil {
 			return err
 		}
 	}

@@ -80,6 +80,9 @@ func controlPipeline(c *call, tx *state.Tx, at scope, verb string) (any, error) 
 	if run, err = rollout.ControlPipeline(tx, run, verb); err != nil {
 		return nil, err
 	}
+	if verb != rollout.VerbPause && verb != rollout.VerbCancel {
+		c.gates.continued = run
+	}
 	return c.rollouts(tx.Untracked(), at).PipelineContext(run), nil
 }
 

@@ -89,9 +89,39 @@ func (c *call) planOf(ctx context.Context, tx *state.Tx, at scope) (p triedPlan,
 	if p.Hosts, err = c.world().Digests(ctx, tx, c.rollout); err != nil {
 		return p, err
 	}
-	p.at, p.key = at, keyedHash(planSecret(tx.Before(), at), append(c.plannedRequest(), rollout.Terms(tx)...)...)
+	p.at, p.key = at, keyedHash(planSecret(tx.Before(), at), slices.Concat(c.plannedRequest(), rollout.Terms(tx), c.overwritten(tx))...)
 	p.ID = p.key.id(p.Hosts).String()
 	return p, nil
+}
+
+// overwritten returns the versions of the settings and objects that a site replaces or deletes. Hosts get the same whatever these were, so
+// without them a plan would undo an edit that its reviewer has not seen.
+func (c *call) overwritten(tx *state.Tx) (terms []string) {
+	if c.site == "" {
+		return nil
+	}
+	for _, s := range state.Changed[model.SettingRow](tx) {
+		if s.Old != nil && s.Old.Hosts == "" { // a list of hosts changes by itself
+			terms = append(terms, fmt.Sprint(s.Old.ID, ":", s.Old.Version))
+		}
+	}
+	return slices.Concat(terms,
+		oldVersions(state.Changed[model.ApplicationRow](tx), func(r *model.ApplicationRow) model.Object { return r.Object }),
+		oldVersions(state.Changed[model.EnvironmentRow](tx), func(r *model.EnvironmentRow) model.Object { return r.Object }),
+		oldVersions(state.Changed[model.RoleRow](tx), func(r *model.RoleRow) model.Object { return r.Object }),
+		oldVersions(state.Changed[model.OrchestrationRow](tx), func(r *model.OrchestrationRow) model.Object { return r.Object }),
+		oldVersions(state.Changed[model.PipelineRow](tx), func(r *model.PipelineRow) model.Object { return r.Object }))
+}
+
+// oldVersions returns the id and the earlier version of each row that existed before.
+func oldVersions[T any](changes []state.RowChange[T], object func(*T) model.Object) (terms []string) {
+	for _, c := range changes {
+		if c.Old != nil {
+			o := object(c.Old)
+			terms = append(terms, fmt.Sprint(o.ID, ":", o.Version))
+		}
+	}
+	return terms
 }
 
 // planID returns the id for the response to a dry run, after comparing it with the parameter plan. It is "" if the hosts take too long.

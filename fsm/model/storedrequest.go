@@ -58,6 +58,8 @@ type StoredRequestRow struct {
 	Ended    time.Time `json:"ended,omitzero"`
 	Error    string    `json:"error,omitempty"`
 	Rollout  string    `json:"rollout,omitempty"`
+	Pipeline string    `json:"pipeline,omitempty"`
+	Run      string    `json:"run,omitempty"`
 }
 
 // Table names the table of stored requests.
@@ -97,9 +99,11 @@ type StoredRequest struct {
 	At           string       `json:"at,omitempty"`       // before which it does not run
 	Approver     string       `json:"approver,omitempty"` // who approved it
 	Ended        string       `json:"ended,omitempty"`
-	Error        string       `json:"error,omitempty"`   // why it failed, or was rejected
-	Rollout      string       `json:"rollout,omitempty"` // id of the rollout that the write began
-	Actions      []string     `json:"actions"`           // what the reader can do now: approve, reject, withdraw
+	Error        string       `json:"error,omitempty"`    // why it failed, or was rejected
+	Rollout      string       `json:"rollout,omitempty"`  // id of the rollout that the write began
+	Pipeline     string       `json:"pipeline,omitempty"` // name of the pipeline that the write ran or continued
+	Run          string       `json:"run,omitempty"`      // id of that run
+	Actions      []string     `json:"actions"`            // what the reader can do now: approve, reject, withdraw
 
 	// Only when one open request is read.
 	Plan      *Plan        `json:"plan,omitempty"`      // what it would do

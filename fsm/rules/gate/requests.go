@@ -187,8 +187,8 @@ func editDue(tx *state.Tx, key string) (*model.StoredRequestRow, bool) {
 }
 
 // Finish ends a request in the transaction of its write, so that it runs once. Errors: Unavailable (it is not due),
-// Conflict (the write does something else now).
-func Finish(tx *state.Tx, key, rolloutID string) error {
+// Conflict (the write does something else now). run is the run of a pipeline that the write continues, or nil.
+func Finish(tx *state.Tx, key, rolloutID string, run *model.PipelineRunRow) error {
 	row, due := editDue(tx, key)
 	if !due {
 		return model.Errorf(model.Unavailable, "the request is not due")
@@ -204,6 +204,12 @@ func Finish(tx *state.Tx, key, rolloutID string) error {
 		return ErrOutdated()
 	}
 	row.Rollout = rolloutID
+	for _, begun := range state.Created[model.PipelineRunRow](tx) {
+		run = begun
+	}
+	if run != nil {
+		row.Pipeline, row.Run = run.Name, run.ID
+	}
 	return end(tx, row, model.RequestDone, "")
 }
 
@@ -241,7 +247,7 @@ func Describe(r state.Reader, row *model.StoredRequestRow) model.StoredRequest {
 	doc := model.StoredRequest{
 		ID: row.ID, Description: row.Description, Actor: row.Actor.Name, Created: model.FormatTime(row.Created), Expires: model.FormatTime(row.Expires),
 		Reasons: append([]string{}, row.Reasons...), Environments: environmentNames(r, row.Gated), Hosts: row.Hosts, At: model.FormatTime(row.At),
-		Approver: row.Approver, Ended: model.FormatTime(row.Ended), Rollout: row.Rollout, Actions: []string{},
+		Approver: row.Approver, Ended: model.FormatTime(row.Ended), Rollout: row.Rollout, Pipeline: row.Pipeline, Run: row.Run, Actions: []string{},
 	}
 	doc.State, doc.Error = StateOf(r, row)
 	return doc

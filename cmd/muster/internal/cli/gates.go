@@ -224,6 +224,9 @@ func (s *session) followRequest(org string, req model.StoredRequest) error {
 	if req.State != model.RequestDone {
 		return errors.New(oneLine(strings.TrimSuffix(fmt.Sprintf("request %s was not run (%s): %s", req.ID, req.State, req.Error), ": ")))
 	}
+	if req.Run != "" {
+		return (&runFollower{s: s, noun: nounOf(typeOfRoute("pipelines")), org: org, name: req.Pipeline, id: req.Run}).follow()
+	}
 	if err := s.printRequest(org, req); err != nil || req.Rollout == "" {
 		return err
 	}

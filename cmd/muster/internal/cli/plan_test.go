@@ -123,6 +123,18 @@ func TestActionOnASelectionStopsForAnEditUntilItsNewPlanIsAccepted(t *testing.T)
 	site.ExpectFiles("h01", "edited")
 }
 
+func TestPlanOfASiteDoesNotUndoALaterEdit(t *testing.T) {
+	t.Parallel()
+	e, _ := shop(t, 1)
+	e.edit("applications/web.yaml", "v1", "v2")
+	apply := "apply -f " + e.folder
+	plan := planIn(t, e.ok(apply+" --dry-run"))
+	e.edit("applications/web.yaml", "v2", "v3")
+	e.ok(apply)
+	e.edit("applications/web.yaml", "v3", "v2")
+	e.expect(apply+plan, exitConflict, "the objects that it writes differ")
+}
+
 func TestMergeAppliesWhatThePullRequestShowedWithAnotherKey(t *testing.T) {
 	t.Parallel()
 	e, site := shop(t, 2, "applications/old.yaml", "format: 2\n")
