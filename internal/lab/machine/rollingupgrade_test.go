@@ -83,7 +83,7 @@ func (r *rig) startRollingUpgrade(repo *guest.Repo) (lb *rig, webs []*rig) {
 		token, err := r.asAdministrator("muster", "enrol-token", "create", "--token-only", "--label", "role="+role).Output()
 		r.must(err)
 		on.startAgent(r.local("token", string(token)))
-		r.waitMuster([]string{"host", "list", "state:in-sync role:*", "-o", "name"}, name)
+		r.waitMuster([]string{"host", "list", "state:in-sync role:web,balancer", "-o", "name"}, name)
 		return &on
 	}
 	for _, name := range []string{"web1", "web2", "web3"} {
