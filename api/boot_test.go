@@ -230,3 +230,26 @@ func TestUserOfOneEnvironmentCreatesNoDistributionFromAnImage(t *testing.T) {
 		}
 	}
 }
+
+// The files of drivers contain the id of the machine, which is new in each dry run.
+func TestPlanOfAMachineBindsForEveryFlavor(t *testing.T) {
+	t.Parallel()
+	w := &waveSite{site: newSite(t, withMachines).seed()}
+	const hosts = inAcme + "/environments/Dev/hosts/"
+	w.play([]exchange{{"POST", inAcme + "/platforms/", `{"name": "vms", "driver": {"className": "sim"}, "files": [{"name": "domain"}]}`, 201, ""}})
+	op := client.Op{Name: "files.content.set", Level: "platform", Params: map[string]string{"org": "acme", "plat": "vms", "file": "domain"}}
+	if err := w.admin.Upload(t.Context(), op, "domain", []byte("${_machine_id} ${_libvirt_uuid} ${_path} ${vm_memory}")); err != nil {
+		t.Fatal(err)
+	}
+	for _, f := range model.Flavors() {
+		w.play([]exchange{
+			{"POST", inAcme + "/distributions/?flavor=" + f.Name, `{"name": "` + f.Name + `", "settings": [{"key": "image", "value": "base.qcow2"}]}`, 201, ""},
+			{"POST", hosts, `{"name": "` + f.Name + `", "platform": "vms", "distribution": "` + f.Name + `"}`, 201, ""},
+		})
+		machine := hosts + f.Name + "/instance/?"
+		reviewed := w.plan("POST", machine, "{}").ID
+		w.play([]exchange{{"POST", hosts + f.Name + "/platform/settings/", `{"key": "vm_memory", "value": "4096"}`, 201, ""}})
+		w.refused("POST", machine+"plan="+reviewed, "{}", "These hosts differ", "Dev/"+f.Name)
+		w.play([]exchange{{"POST", machine + "plan=" + w.plan("POST", machine, "{}").ID, "{}", 201, ""}})
+	}
+}

@@ -255,13 +255,13 @@ func goldenRuns() []golden {
 	}...)
 	out = append(out, noChildren("organizations", "pipelines", "add", "acme", "-j", `{"name": "p", "stages": [{"name": "s"}]}`))
 	out = append(out, once([][2]string{
-		{`organizations|pipelines|add|acme|-j|{"name": "p"}`, "Error (409)"},
+		{`organizations|pipelines|add|acme|-j|{"name": "p"}`, "is taken already"},
 		{`organizations|pipelines|list|acme`, "p\n"},
 		{`organizations|pipelines|show|acme|p|--raw`, `"name": "s"`},
 		{`organizations|pipelines|update|acme|none|-j|{"name": "p"}`, "Entity not found"},
 		{`organizations|pipelines|clone|acme|none|q`, "Entity not found"},
 		{`organizations|pipelines|actions|impact|acme|none`, "Entity not found"},
-		{stages + `add|acme|p|-j|{"name": "s"}`, "Error (409)"},
+		{stages + `add|acme|p|-j|{"name": "s"}`, "is taken already"},
 		{stages + `list|acme|p`, "s\n"},
 		{stages + `show|acme|p|s|--raw`, `"pipeline": "p"`},
 		{stages + `update|acme|p|none|-j|{"name": "s"}`, "Entity not found"},

@@ -25,6 +25,8 @@ type Boot struct {
 	Token string            // enrolment token of the machine
 	Vars  map[string]any    // of the driver; they replace other variables, but _distribution is merged
 	Files map[string][]byte // templates of the driver, for files that the platform lacks
+
+	machineID string // replaces the id of the machine, which differs between two dry runs
 }
 
 // URL returns an address of the machine's job, such as that of "report".
@@ -135,7 +137,7 @@ func (m *machineData) with(settings variables, token string) variables {
 	i, exists := state.Get[model.InstanceRow](m.r, m.host.ID)
 	enabled := textOf(m.distribution.vars[model.ProvisionAgent]) != model.AgentNone
 	if exists {
-		id, enabled = i.ID, !i.Agentless
+		id, enabled = cmp.Or(m.boot.machineID, i.ID), !i.Agentless
 	}
 	if exists && !i.Provisioning || textOf(m.distribution.vars[model.FlavorImage]) != "" {
 		mode = "define"

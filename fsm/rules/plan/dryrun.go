@@ -28,7 +28,8 @@ type machineFile struct {
 
 // machineFiles renders the files of a host's platform and distribution.
 func machineFiles(r state.Reader, h *model.HostRow, see See) (out []machineFile) {
-	boot := Boot{Node: "http://NODE", Bus: []string{"amqps://BUS"}} // the leader fills these in when it creates the machine
+	// The write and the leader fill these in when they create the machine.
+	boot := Boot{Node: "http://NODE", Bus: []string{"amqps://BUS"}, machineID: "00000000-0000-0000-0000-000000000000"}
 	add := func(k model.TemplatedRow, owner model.Owner) {
 		re, failure := rendererFor(context.Background(), r, h, owner, see, boot)
 		for i := range *k.FileList() {

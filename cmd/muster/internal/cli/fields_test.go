@@ -21,6 +21,7 @@ func fieldsWithoutEffect() map[string]string {
 		".uuid": exported, ".organization": exported, ".canonicalName": exported, ".driver.name": exported, ".driver.description": exported,
 		".settings.generated": exported, ".settings.problem": exported,
 		".position": "only the order counts", ".orderedHostGroup.hostGroup": "a reference, of which the name counts",
+		".orderedHostGroups.hostGroup": "a reference, of which the name counts", ".stages.pipeline": exported, ".steps.stage": exported,
 		".template.parameters": "ComodIT's exports have it, and the reference says that it has no meaning",
 	}
 }
