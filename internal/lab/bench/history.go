@@ -230,12 +230,12 @@ func (l lone) heapInUse(ctx context.Context) (float64, error) {
 func agedListings() (all []listing) {
 	for _, l := range listings() {
 		if l.query.Has("q") {
-			l.query = url.Values{"q": {strings.ReplaceAll(l.query.Get("q"), ".port", ".web_port")}}
+			l.query = url.Values{"q": {strings.NewReplacer(".port", ".web_port", "env:prod -state:ready", "env:staging -state:error").Replace(l.query.Get("q"))}}
 		}
 		all = append(all, l)
 	}
 	return append(all, listing{name: "the rollouts", route: "rollouts.list"},
-		listing{name: "the changes of a host", route: "changes.list", params: []string{"env", "prod", "host", fleetseed.Name(0)}, query: url.Values{"show_processed": {"true"}}})
+		listing{name: "the changes of a host", route: "host.changes.list", params: []string{"env", "prod", "host", fleetseed.Name(0)}, query: url.Values{"show_processed": {"true"}}})
 }
 
 func runLarge(ctx context.Context, r *run) error {
@@ -296,12 +296,14 @@ func (r *run) useLarge(ctx context.Context, l lone, hosts, logged int) error {
 		return err
 	}
 	for _, page := range agedListings() {
-		samples, err := page.measure(ctx, l.admin, l.node.Pid(), pick(r, 9, 1))
+		samples, err := page.measure(ctx, l.admin, l.node.Pid(), pick(r, 9, 3))
 		if err != nil {
 			r.log("%s: %v", page.name, err) // its row then does not hold
 			continue
 		}
-		r.add(Against(page.name, Median(samples), AtMost(pageBar)))
+		row := Against(page.name, Median(samples), AtMost(pageBar))
+		row.Note = fmt.Sprintf("first %.0f", samples[0])
+		r.add(row)
 	}
 	size, err := diskUse(l.node.Dir)
 	r.add(Against(rowLargeDisk, size/1000/float64(hosts), None()))
