@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	jsonv2 "github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/muster-hq/muster/api/spec"
@@ -69,7 +70,7 @@ func (c *call) checkIgnoredFields(result any) error {
 		ignored = slices.DeleteFunc(ignored, func(f spec.IgnoredField) bool { return f.Remedy != "" })
 	}
 	var sent, stored map[string]json.RawMessage
-	_ = json.Unmarshal(c.body, &sent) // the write has decoded it
+	_ = jsonv2.Unmarshal(c.body, &sent) // the write has decoded it
 	for _, f := range ignored {
 		if sent[f.Name] == nil {
 			continue

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	jsonv2 "github.com/go-json-experiment/json"
+	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
@@ -108,8 +109,11 @@ func fieldsOf(raw json.RawMessage) (fields map[string]json.RawMessage, ok bool) 
 	if raw == nil {
 		return nil, true
 	}
+	if jsontext.Value(raw).Kind() != '{' {
+		return nil, false
+	}
 	err := jsonv2.Unmarshal(raw, &fields)
-	return fields, err == nil && fields != nil
+	return fields, err == nil
 }
 
 // elementsOf returns the elements of a list of objects by their names; false for other lists.

@@ -181,6 +181,13 @@ func TestUpdateSettingKeepsWhatIsAbsent(t *testing.T) {
 		}
 		return err
 	})
+	w.Do(func(tx *state.Tx) error {
+		s, err := orchestrate.UpdateSetting(tx, o, "k", []byte(`{"value":null}`), orchestrate.Trigger{})
+		if string(s.Value) != "null" {
+			t.Errorf("a null that was sent became %s", s.Value)
+		}
+		return err
+	})
 }
 
 // Another request commits between an operation and its commit; the operation runs again with the new state.

@@ -217,28 +217,27 @@ func UpdateSetting(tx *state.Tx, o model.Owner, key string, patch []byte, t Trig
 	if !ok {
 		return model.Setting{}, model.Errorf(model.NotFound, "setting %q not found", key)
 	}
-	doc, err := model.Merge(lookup.SettingDoc(old), patch)
+	sent, err := model.Decode[model.Setting](patch)
 	if err != nil {
 		return model.Setting{}, err
 	}
-	if len(old.Value) > 0 && !model.Sends(patch, "value") { // a secret that is not sent is treated like a masked one
-		doc.Value = lookup.ParameterSchema(tx, o, key).Secrecy.Or(model.ParseSecrecy(old.Schema)).Mask(old.Value)
-	}
-	if err := replaceSource(&doc, patch); err != nil {
+	doc := lookup.SettingDoc(old)
+	doc.Value = nil // it may be large, and Merge would copy it
+	if doc, err = model.Merge(doc, patch); err != nil {
 		return model.Setting{}, err
 	}
+	if len(old.Value) > 0 && len(sent.Value) == 0 { // a secret that is not sent is treated like a masked one
+		doc.Value = lookup.ParameterSchema(tx, o, key).Secrecy.Or(model.ParseSecrecy(old.Schema)).Mask(old.Value)
+	}
+	replaceSource(&doc, sent)
 	if doc.Key != key {
 		return model.Setting{}, model.Errorf(model.Invalid, "the key of a setting cannot change: delete %q and create %q", key, doc.Key)
 	}
 	return replaceSetting(tx, o, doc, old, t)
 }
 
-// replaceSource removes from a merged document the old source of its value, if the patch has another one. Error: Invalid.
-func replaceSource(doc *model.Setting, patch []byte) error {
-	sent, err := model.Decode[model.Setting](patch)
-	if err != nil {
-		return err
-	}
+// replaceSource removes from a merged document the old source of its value, if another one was sent.
+func replaceSource(doc *model.Setting, sent model.Setting) {
 	supplied := sent.Hosts != "" || sent.Sealed != "" || sent.Generate != 0
 	if supplied {
 		doc.Value, doc.Link, doc.Property, doc.Version = sent.Value, sent.Link, sent.Property, sent.Version
@@ -246,7 +245,6 @@ func replaceSource(doc *model.Setting, patch []byte) error {
 	if supplied || len(sent.Value) > 0 && string(sent.Value) != lookup.Mask || sent.Link != "" || sent.Property != "" {
 		doc.Hosts, doc.Sealed = sent.Hosts, sent.Sealed
 	}
-	return nil
 }
 
 // DeleteSetting deletes a setting and runs the handlers for its key. Errors: NotFound, Conflict (the owner is locked).
