@@ -139,6 +139,19 @@ func TestPipelineWithFakeWebhookStopsAtEachFailure(t *testing.T) {
 	r.expect(model.RunStopped, "h02: deploy")
 }
 
+func TestOpenPipelineWithFakeWebhookKeepsItsOldRollouts(t *testing.T) {
+	t.Parallel()
+	r := newRelease(t)
+	r.failing = []string{"announce"}
+	r.expect(model.RunError, "h00: deploy", "announce")
+	r.Advance(91 * 24 * time.Hour)
+	_, _, err := new(rollout.Cleaner).DeleteOld(t.Context(), r.DB)
+	r.Must(err)
+	if _, ok := state.Get[model.RolloutRow](r.DB.Local(), model.RolloutKey(r.Org, r.row().Steps[0].Rollout)); !ok {
+		t.Error("the rollout of the first step was deleted")
+	}
+}
+
 func TestPipelineWithFakeWebhookThatSkipsEverythingDoesNotSucceed(t *testing.T) {
 	t.Parallel()
 	r := newRelease(t)

@@ -69,6 +69,12 @@ func deleteOldOf(ctx context.Context, store orchestrate.Store, view *state.View,
 			due = t
 		}
 	}
+	steps := map[string]bool{} // the rollouts of open pipelines, which may still restart or skip them
+	for _, run := range state.List[model.PipelineRunRow](view, model.ActiveRolloutsOf(orgID)) {
+		for _, step := range run.Steps {
+			steps[step.Rollout] = true
+		}
+	}
 	rollouts, hosts, undos := 0, 0, 0 // newer ones
 	for ro := range newest(view, orgID, "") {
 		if ro.Edit != nil && ro.Edit.Undo != "" && !ro.Active {
@@ -86,7 +92,8 @@ func deleteOldOf(ctx context.Context, store orchestrate.Store, view *state.View,
 			}
 			continue
 		}
-		if successor, replaced := state.Get[model.RolloutRow](view, model.RolloutKey(orgID, ro.ReplacedBy)); replaced && successor.Active || load(view, ro).state().Open() {
+		successor, replaced := state.Get[model.RolloutRow](view, model.RolloutKey(orgID, ro.ReplacedBy))
+		if steps[ro.ID] || replaced && successor.Active || load(view, ro).state().Open() {
 			dueAt(view.Now())
 			continue
 		}
