@@ -154,6 +154,8 @@ func (at scope) mayInAll(envIDs []string, action auth.Action) bool {
 func (c *call) describeWrite(at scope) string {
 	what := c.summary
 	switch {
+	case c.gates.continued != nil:
+		return describeRest(c.gates.continued)
 	case c.rollout == nil && c.selection.Description != "": // the summary names a run, which gets another id later
 		return c.selection.Description
 	case c.rollout != nil && c.params["rollout"] != "" && c.rollout.ID == c.params["rollout"]:
@@ -167,6 +169,15 @@ func (c *call) describeWrite(at scope) string {
 		return what + " on " + at.env.Name + "/" + at.host.Name
 	}
 	return what
+}
+
+// describeRest returns what a run of a pipeline does when it continues.
+func describeRest(run *model.PipelineRunRow) string {
+	var steps []string
+	for _, s := range run.Steps[min(run.At, len(run.Steps)):] {
+		steps = append(steps, s.Stage+"/"+s.Name+" ("+cmp.Or(s.Orchestration, "webhook "+s.Webhook)+")")
+	}
+	return "Continue run " + run.ID + " of pipeline " + run.Name + " with " + strings.Join(steps, ", ")
 }
 
 // hold returns the *heldError for a write that must wait.

@@ -159,6 +159,17 @@ func TestRetryOfAnApprovedRunKeepsItsCommands(t *testing.T) {
 	}
 }
 
+func TestRequestToContinueAPipelineNamesItsRemainingSteps(t *testing.T) {
+	g := newGatedSite(t, 1, `{}`)
+	g.write("POST", inAcme+"/orchestrations/", `{"name": "tier", "query": "app:web", "applicationsOperations": [{"action": "command", "argv": ["env"]}]}`)
+	g.write("POST", inAcme+"/pipelines/", `{"name": "ship", "stages": [{"name": "all", "steps": [{"name": "first", "orchestration": "tier"}]}]}`)
+	g.ask("ann", "PUT", inAcme+"/pipelines/ship/_run", "", 200, "")
+	run := inAcme + "/pipelines/ship/contexts/" + state.List[model.PipelineRunRow](g.db.Local(), model.ObjectsOf(g.Org))[0].ID
+	g.ask("ann", "PUT", run+"/_pause", "", 200, "")
+	g.write("PUT", waveEnv, `{"gates": {"approvalAbove": 0}}`)
+	g.ask("bob", "GET", g.store("ann", "PUT", run+"/_resume", "", "must approve"), "", 200, "of pipeline ship with all/first (tier)")
+}
+
 func TestPausedRolloutsCannotBeReleasedTogether(t *testing.T) {
 	g := newGatedSite(t, 2, `{"approvalAbove": 1}`)
 	var paused []string
