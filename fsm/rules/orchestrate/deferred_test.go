@@ -56,6 +56,20 @@ func planAll(w *rulestest.World) {
 
 const manyHosts = 80
 
+func TestSettingOfASmallEnvironmentReadsOnlyItsHosts(t *testing.T) {
+	t.Parallel()
+	w, _, _ := newFleet(t, manyHosts)
+	w.Env = w.Environment("Small")
+	host := w.Host("alone", "web")
+	w.Finish(host)
+	cost := w.DB.Measure(func() {
+		w.Set(w.Owner(model.LevelEnvironment, w.Env), model.Setting{Key: "port", Value: rulestest.Value("8080")})
+	})
+	if w.Steps(host) == "" || cost.Reads["host"] >= manyHosts || cost.Reads["context"] >= manyHosts {
+		t.Errorf("the host gets %q for %+v", w.Steps(host), cost)
+	}
+}
+
 func TestALargeSettingIsAnsweredAtOnceAndPlannedAfterwards(t *testing.T) {
 	t.Parallel()
 	w, _, hosts := newFleet(t, manyHosts)

@@ -129,10 +129,9 @@ func (s *Scope) Size() (n int) {
 		n += len(state.Keys[model.ContextRow](s.after, model.ContextsOfApplication(id)))
 	}
 	s.eachUser(func(o model.Owner, app *model.ApplicationRow) {
-		below, bounded := hostsBelow(s.after, o)
-		if was, _ := hostsBelow(s.before, o); bounded {
-			below = max(below, was)
-		}
+		hosts, bounded := hostsBelow(s.after, o)
+		was, _ := hostsBelow(s.before, o)
+		below := max(len(hosts), len(was))
 		if !bounded || below > 1 {
 			has := len(state.Keys[model.ContextRow](s.after, model.ContextsOfApplication(app.ID)))
 			if !bounded || has < below {
@@ -144,21 +143,23 @@ func (s *Scope) Size() (n int) {
 	return n
 }
 
-// hostsBelow returns how many hosts an owner's settings may affect; false for an organization, whose settings affect all.
-func hostsBelow(r state.Reader, o model.Owner) (int, bool) {
+// hostsBelow returns the ids of the hosts that an owner's settings may affect; false for an organization, whose settings affect all. An
+// owner within a host has one id, which need not be that of the host.
+func hostsBelow(r state.Reader, o model.Owner) ([]string, bool) {
 	switch o.Level {
 	case model.LevelOrganization:
-		return 0, false
+		return nil, false
 	case model.LevelEnvironment:
-		return len(state.Keys[model.HostRow](r, model.ObjectsOf(o.ID))), true
+		return state.Keys[model.HostRow](r, model.ObjectsOf(o.ID)), true
 	case model.LevelHostgroup:
 		if g, ok := state.Get[model.HostgroupRow](r, o.ID); ok {
-			return len(g.Hosts), true
+			return g.Hosts, true
 		}
+		return nil, true
 	case model.LevelRole:
-		return len(state.Keys[model.MembershipRow](r, model.MembersOf(o.ID))), true
+		return state.Keys[model.MembershipRow](r, model.MembersOf(o.ID)), true
 	}
-	return 1, true
+	return []string{o.ID}, true
 }
 
 // Contexts returns the contexts that the write may affect, by host and order of installation.
@@ -168,7 +169,7 @@ func (s *Scope) Contexts() []*model.ContextRow {
 		out = append(out, state.List[model.ContextRow](s.after, model.ContextsOfApplication(id))...)
 	}
 	s.eachUser(func(o model.Owner, app *model.ApplicationRow) {
-		for _, ctx := range contextsFor(s.after, o, app.ID) {
+		for _, ctx := range s.contextsFor(o, app.ID) {
 			if s.within(o, ctx) {
 				out = append(out, ctx)
 			}
@@ -184,21 +185,33 @@ func sortContexts(cs []*model.ContextRow) []*model.ContextRow {
 	})
 }
 
-// contextsFor returns the contexts of an application that may be within an owner.
-func contextsFor(r state.Reader, o model.Owner, appID string) []*model.ContextRow {
+// contextsFor returns the contexts of an application that may be within an owner. It reads those of the owner's hosts if they are fewer
+// than those of the application, so that a write to a small environment does not read a large organization.
+func (s *Scope) contextsFor(o model.Owner, appID string) (out []*model.ContextRow) {
+	hosts := []string{o.ID}
 	switch o.Level {
 	case model.LevelHost:
-		if ctx, ok := state.Find[model.ContextRow](r, model.ContextOf(o.ID, appID)); ok {
-			return []*model.ContextRow{ctx}
-		}
 	case model.LevelContext:
-		if ctx, ok := state.Get[model.ContextRow](r, o.ID); ok && ctx.AppID == appID {
-			return []*model.ContextRow{ctx}
+		if ctx, ok := state.Get[model.ContextRow](s.after, o.ID); ok && ctx.AppID == appID {
+			out = append(out, ctx)
 		}
+		return out
 	case model.LevelOrganization, model.LevelEnvironment, model.LevelHostgroup, model.LevelRole:
-		return state.List[model.ContextRow](r, model.ContextsOfApplication(appID))
+		is, bounded := hostsBelow(s.after, o)
+		was, _ := hostsBelow(s.before, o)
+		hosts = slices.Compact(slices.Sorted(slices.Values(slices.Concat(was, is))))
+		if all := model.ContextsOfApplication(appID); !bounded || len(hosts) >= len(state.Keys[model.ContextRow](s.after, all)) {
+			return state.List[model.ContextRow](s.after, all)
+		}
+	default:
+		return nil
 	}
-	return nil
+	for _, id := range hosts {
+		if ctx, ok := state.Find[model.ContextRow](s.after, model.ContextOf(id, appID)); ok {
+			out = append(out, ctx)
+		}
+	}
+	return out
 }
 
 // within reports whether a context is within an owner, before or after the write.
