@@ -10,6 +10,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"runtime/debug"
 	"strconv"
 	"strings"
 	"syscall"
@@ -242,7 +243,11 @@ func runLarge(ctx context.Context, r *run) error {
 	return r.withLone(ctx, func(l lone) (err error) {
 		hosts, days := pick(r, 10_000, 60), pick(r, agedDays, 3)
 		var snapshot *os.File
-		err = r.age(ctx, l, aging{options: r.onDisk(0), hosts: hosts, planned: 20, after: func(day int, store *fleetseed.Offline) (err error) {
+		// Only the node is measured, so the hosts age with much memory: that takes a third of the time.
+		defer debug.SetGCPercent(debug.SetGCPercent(300))
+		roomy := r.onDisk(256 * mebibyte)
+		roomy.Engine = fleetseed.Filtered{Engine: roomy.Engine}
+		err = r.age(ctx, l, aging{options: roomy, hosts: hosts, planned: 20, after: func(day int, store *fleetseed.Offline) (err error) {
 			if day == days {
 				snapshot, err = store.Save(r.dir)
 			}

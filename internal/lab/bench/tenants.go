@@ -15,7 +15,8 @@ import (
 )
 
 const (
-	rowFilesMemory = "growth of resident memory at its peak, for 1 GiB of files, MiB"
+	rowFilesHeap   = "growth of the live heap for 1 GiB of files, at its most, MiB"
+	rowFilesMemory = "growth of resident memory at its peak, with garbage, MiB"
 
 	rowOrganizations     = "GET /organizations/ by the creator of 2,000, ms"
 	rowAccount           = "GET /account by the same user, ms"
@@ -25,7 +26,8 @@ const (
 
 // filesSection uploads files that cannot be compressed.
 func filesSection() section {
-	return section{name: "files", onRequest: true, baseline: "-", rows: []expectedRow{{rowFilesMemory, AtMost(256)}}, run: func(ctx context.Context, r *run) error {
+	rows := []expectedRow{{rowFilesHeap, AtMost(256)}, {rowFilesMemory, AtMost(256)}}
+	return section{name: "files", onRequest: true, baseline: "-", rows: rows, run: func(ctx context.Context, r *run) error {
 		return r.withLone(ctx, func(l lone) error { return r.uploadFiles(ctx, l) })
 	}}
 }
@@ -42,13 +44,21 @@ func (r *run) uploadFiles(ctx context.Context, l lone) error {
 		return err
 	}
 	before, err := peakResident(l.node.Pid())
+	empty, failed := l.heap(ctx)
+	most, err := empty, errors.Join(err, failed)
 	content := make([]byte, 4*mebibyte)
 	for i := 0; i < len(app.Files) && err == nil; i++ {
 		_, _ = rand.Read(content) // never fails
 		err = l.admin.UploadApplicationFile(ctx, fleetOrg, app.Name, app.Files[i].Name, content)
+		if i%37 == 0 && err == nil { // seldom, since it collects the garbage
+			var heap float64
+			heap, err = l.heap(ctx)
+			most = max(most, heap)
+		}
 	}
 	after, gone := peakResident(l.node.Pid())
 	if err = errors.Join(err, gone); err == nil {
+		r.add(Against(rowFilesHeap, (most-empty)/mebibyte, AtMost(256)))
 		row := Against(rowFilesMemory, after-before, AtMost(256))
 		row.Note = fmt.Sprintf("%.0f MiB before", before)
 		r.add(row)
@@ -71,6 +81,7 @@ func (r *run) measureOrganizations(ctx context.Context, l lone) error {
 		var err, failed error
 		if i == 1 {
 			err = fleetseed.EditSite(ctx, l.Site, r.bin, func(store state.Updater) error { return fleetseed.Organizations(ctx, store, count) })
+			pause(ctx, pick(r, 100*time.Second, 0)) // meanwhile the seeded agents go offline, and the contents are swept
 		}
 		if err = errors.Join(err, l.settle(ctx)); err != nil {
 			return err
