@@ -18,7 +18,7 @@ const (
 	rowFilesHeap   = "growth of the live heap for 1 GiB of files, at its most, MiB"
 	rowFilesMemory = "growth of resident memory at its peak, with garbage, MiB"
 
-	rowOrganizations     = "GET /organizations/ by the creator of 2,000, ms"
+	rowOrganizations     = "GET /organizations/ by the creator of 2,000: processor time of the server, ms"
 	rowAccount           = "GET /account by the same user, ms"
 	rowIdleOrganizations = "processor time of the idle node, ms/s"
 	rowOrganizationHeap  = "live heap for each organization of 5 hosts, KB"
@@ -100,11 +100,15 @@ func (r *run) measureOrganizations(ctx context.Context, l lone) error {
 	for row, request := range requests {
 		var samples []float64
 		for range 9 {
-			began := time.Now()
+			before, err := processorTime(l.node.Pid())
 			if got, err := request(); err != nil || got < count {
 				return errors.Join(err, fmt.Errorf("%s: got %d of %d organizations", row, got, count))
 			}
-			samples = append(samples, time.Since(began).Seconds()*1000)
+			after, gone := processorTime(l.node.Pid())
+			if err = errors.Join(err, gone); err != nil {
+				return err
+			}
+			samples = append(samples, (after-before).Seconds()*1000)
 		}
 		r.add(Against(row, Median(samples), AtMost(200)))
 	}
