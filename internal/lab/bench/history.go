@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -87,8 +88,16 @@ func (r *run) withLone(ctx context.Context, measure func(lone) error) (err error
 	return nil
 }
 
-// restart kills the node, starts it, and returns its processor time until it is ready.
+// restart kills the node after a restore, starts it, and returns its processor time until it is ready. It first waits for the checkpoint
+// that follows the restore: without that, a start loads all rows again.
 func (l lone) restart(ctx context.Context) (time.Duration, error) {
+	err := poll.Wait(ctx, "a checkpoint", 10*time.Minute, func(context.Context) (bool, error) {
+		log, err := os.ReadFile(filepath.Join(l.node.Dir, "log"))
+		return bytes.LastIndex(log, []byte("took a snapshot")) > bytes.LastIndex(log, []byte("is being replaced")), err
+	})
+	if err != nil {
+		return 0, err
+	}
 	l.node.Kill()
 	if err := l.node.Start(); err != nil {
 		return 0, err
@@ -100,7 +109,7 @@ func (l lone) restart(ctx context.Context) (time.Duration, error) {
 }
 
 // heap returns the bytes of the node's heap after a collection.
-func (l lone) heap(ctx context.Context) (bytes float64, err error) {
+func (l lone) heap(ctx context.Context) (size float64, err error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+l.pprof+"/debug/pprof/heap?gc=1&debug=1", http.NoBody)
 	if err != nil {
 		return 0, err
@@ -111,8 +120,8 @@ func (l lone) heap(ctx context.Context) (bytes float64, err error) {
 	}
 	text, err := io.ReadAll(resp.Body)
 	_, rest, _ := strings.Cut(string(text), "# HeapAlloc = ")
-	_, missing := fmt.Sscan(rest, &bytes)
-	return bytes, errors.Join(err, missing, resp.Body.Close())
+	_, missing := fmt.Sscan(rest, &size)
+	return size, errors.Join(err, missing, resp.Body.Close())
 }
 
 // settle waits until the node uses less than a fifth of a core.
@@ -243,7 +252,7 @@ func runLarge(ctx context.Context, r *run) error {
 	return r.withLone(ctx, func(l lone) (err error) {
 		hosts, days := pick(r, 10_000, 60), pick(r, agedDays, 3)
 		var snapshot *os.File
-		// Only the node is measured, so the hosts age with much memory: that takes a third of the time.
+		// Only the node is measured, so the hosts age with much memory: that takes half the time.
 		defer debug.SetGCPercent(debug.SetGCPercent(300))
 		roomy := r.onDisk(256 * mebibyte)
 		roomy.Engine = fleetseed.Filtered{Engine: roomy.Engine}
@@ -316,16 +325,16 @@ func (r *run) useLarge(ctx context.Context, l lone, hosts, logged int) error {
 }
 
 // diskUse returns the bytes of the files below a directory. Hard links count once.
-func diskUse(dir string) (bytes float64, err error) {
+func diskUse(dir string) (size float64, err error) {
 	seen := map[uint64]bool{}
 	err = filepath.Walk(dir, func(_ string, info fs.FileInfo, err error) error {
 		if err != nil { // a file that was deleted meanwhile
 			return nil //nolint:nilerr // it uses no space
 		}
 		if stat, ok := info.Sys().(*syscall.Stat_t); ok && !seen[stat.Ino] {
-			seen[stat.Ino], bytes = true, bytes+float64(stat.Blocks*512)
+			seen[stat.Ino], size = true, size+float64(stat.Blocks*512)
 		}
 		return nil
 	})
-	return bytes, err
+	return size, err
 }
