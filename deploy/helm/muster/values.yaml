@@ -23,7 +23,8 @@ storage:
   size: 20Gi
   className: ""  # default: the cluster's default class
 
-# Each node holds the whole state in memory. The limit is required: a node adapts its garbage collection to it.
+# Each node holds all hosts in memory; docs/reference/sizing.md has figures.
+# The limit is required: a node adapts its garbage collection to it.
 resources:
   requests:
     cpu: 250m
