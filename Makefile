@@ -119,7 +119,7 @@ bench-fleet: build ## lists of 10,000 hosts, and a command to 1,000 agents (3 mi
 
 .PHONY: bench-scale
 SCALE := files,organizations,history,large,agents
-bench-scale: build ## hosts with 90 days of history, 2,000 organizations, 10,000 agents (90 minutes, 30 GB of disk); ONLY=SECTION runs a part
+bench-scale: build ## hosts with 90 days of history, 2,000 organizations, 10,000 agents (over an hour, about 30 GB of disk); ONLY=SECTION runs a part
 	@mkdir -p bench .cache && go build -o .cache/bench ./internal/lab/bench
 	@exec .cache/bench -bin bin -only $(or $(ONLY),$(SCALE)) -out bench/scale.json
 

@@ -26,7 +26,7 @@ import (
 const (
 	dataSuffix = ".sst"
 	fileSize   = 8 << 20     // bytes of keys and values after which Write begins another file
-	cacheSize  = 64 << 20    // a lookup reads the filter of a file in each level, and those of 10,000 hosts must fit
+	cacheSize  = 64 << 20    // a lookup reads the filter of a file in each level
 	retryPause = time.Second // between a failed compaction and the next
 )
 

@@ -252,7 +252,7 @@ func runLarge(ctx context.Context, r *run) error {
 	return r.withLone(ctx, func(l lone) (err error) {
 		hosts, days := pick(r, 10_000, 60), pick(r, agedDays, 3)
 		var snapshot *os.File
-		// Only the node is measured, so the hosts age with much memory: that takes half the time.
+		// Only the node is measured, so the hosts may age with much memory.
 		defer debug.SetGCPercent(debug.SetGCPercent(300))
 		roomy := r.onDisk(256 * mebibyte)
 		roomy.Engine = fleetseed.Filtered{Engine: roomy.Engine}

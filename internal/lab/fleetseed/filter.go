@@ -9,7 +9,7 @@ import (
 )
 
 // Filtered is an engine for empty directories that keeps a filter of all keys in 256 MiB of memory. Seeding mostly looks up keys that do
-// not exist yet, and takes half the time if that needs no disk.
+// not exist yet, which then needs no disk.
 type Filtered struct{ state.Engine }
 
 // Open implements state.Engine.
