@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"runtime/debug"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -111,9 +112,28 @@ type Log struct {
 	votes map[string][]byte // see votes.go
 }
 
-// cachedEntries is how many entries are cached: more than can be in flight, so that replication does not read
-// the disk.
-const cachedEntries = 1024
+// The cache has more entries than can be in flight, so that replication does not read the disk. It leaves out those with more than
+// cachedEntryBytes, and so holds at most 16 MiB.
+const (
+	cachedEntries    = 1024
+	cachedEntryBytes = 16 << 10
+)
+
+// cachedLog is a log with a cache of its last small entries.
+type cachedLog struct {
+	*raft.LogCache
+	log *Log
+}
+
+func (c cachedLog) StoreLog(e *raft.Log) error { return c.StoreLogs([]*raft.Log{e}) }
+
+// StoreLogs may pass the cache: raft deletes an entry before it replaces it, and each deletion empties the cache.
+func (c cachedLog) StoreLogs(entries []*raft.Log) error {
+	if slices.ContainsFunc(entries, func(e *raft.Log) bool { return len(e.Data) > cachedEntryBytes }) {
+		return c.log.StoreLogs(entries)
+	}
+	return c.LogCache.StoreLogs(entries)
+}
 
 // Storage is everything that a node stores for raft.
 type Storage struct {
@@ -149,7 +169,9 @@ func Open(o Options) (*Storage, error) {
 		err = l.deleteReplaced()
 	}
 	if err == nil {
-		s.Cached, err = raft.NewLogCache(cachedEntries, l)
+		cached := cachedLog{log: l}
+		cached.LogCache, err = raft.NewLogCache(cachedEntries, l)
+		s.Cached = cached
 	}
 	if err != nil {
 		return nil, errors.Join(err, l.Close())

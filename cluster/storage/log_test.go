@@ -4,8 +4,10 @@ import (
 	"bytes"
 	"errors"
 	"path/filepath"
+	"runtime"
 	"testing"
 	"time"
+	"weak"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
@@ -152,6 +154,27 @@ func FuzzMark(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if i := decodeMark(b); i > 0 && !bytes.Equal(encodeMark(i), b) {
 			t.Errorf("mark %q", b)
+		}
+	})
+}
+
+func TestCacheKeepsNoLargeEntryInMemory(t *testing.T) {
+	bothStores(t, func(t *testing.T, store string) {
+		s, _ := open(t, filepath.Join(t.TempDir(), "raft"), store)
+		for i, size := range []int{cachedEntryBytes, cachedEntryBytes + 1} {
+			e := &raft.Log{Index: uint64(i + 1), Term: 1, Data: make([]byte, size)}
+			entry := weak.Make(e)
+			if err := s.Cached.StoreLog(e); err != nil {
+				t.Fatal(err)
+			}
+			runtime.GC()
+			if kept := entry.Value() != nil; kept != (size <= cachedEntryBytes) {
+				t.Errorf("an entry of %d bytes is in memory: %t", size, kept)
+			}
+			var read raft.Log
+			if err := s.Cached.GetLog(uint64(i+1), &read); err != nil || len(read.Data) != size {
+				t.Errorf("an entry of %d bytes is read with %d: %v", size, len(read.Data), err)
+			}
 		}
 	})
 }

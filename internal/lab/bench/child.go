@@ -56,7 +56,7 @@ func childMain(args []string) int {
 		fmt.Fprintln(os.Stderr, "unknown kind of child process:", args)
 		return 2
 	}
-	defer heap.Ballast()() // as muster server does; here for both systems
+	defer heap.Floor()() // as muster server does; here for both systems
 	if err := serve(context.Background(), args[0], os.Stdin, os.Stdout); err != nil {
 		fmt.Fprintln(os.Stderr, "cluster "+args[0]+":", err)
 		return 1

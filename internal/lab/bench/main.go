@@ -31,6 +31,7 @@ func main() {
 	flag.StringVar(&o.out, "out", "bench/results.json", "file for the results, one JSON object a line")
 	flag.StringVar(&o.bin, "bin", "bin", "directory with the built programs")
 	flag.BoolVar(&o.quick, "quick", false, "few and short rounds: only tests the benchmark itself")
+	flag.BoolVar(&o.keep, "keep", false, "keep the directories of the nodes, to examine them or to start them again")
 	flag.IntVar(&o.agents, "agents", 10_000, "number of connected agents in the section agents")
 	flag.Parse()
 	if err := o.choose(*only); err != nil {
@@ -52,6 +53,7 @@ type options struct {
 	sections        []section
 	store, out, bin string
 	quick           bool
+	keep            bool
 	agents          int
 }
 
@@ -137,7 +139,11 @@ func benchmark(ctx context.Context, o options) (err error) {
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	remove := os.RemoveAll
+	if o.keep {
+		remove = func(dir string) error { _, err := fmt.Println("kept", dir); return err }
+	}
+	defer func() { err = errors.Join(err, remove(dir)) }()
 	var all []Row
 	var errs []error
 	for _, s := range o.sections {
@@ -150,7 +156,7 @@ func benchmark(ctx context.Context, o options) (err error) {
 		if err != nil {
 			errs = append(errs, fmt.Errorf("%s: %w", s.name, err))
 		}
-		errs = append(errs, os.RemoveAll(r.dir))
+		errs = append(errs, remove(r.dir))
 		rows := complete(s, r.rows)
 		if err := Print(os.Stdout, s.baseline, rows); err != nil {
 			return err

@@ -88,7 +88,6 @@ debug bundle to DATA/bundle.tar.gz.`,
 
 // runServer runs a node until ctx is cancelled or it fails.
 func runServer(ctx context.Context, cfg config, log *slog.Logger) error {
-	defer heap.Ballast()()
 	stopProfiles, err := serveProfiles(cfg.Pprof, log)
 	if err != nil {
 		return err
@@ -101,6 +100,7 @@ func runServer(ctx context.Context, cfg config, log *slog.Logger) error {
 	loaded := heap.Loading()
 	m, err := openServer(ctx, cfg, log)
 	loaded()
+	defer heap.Floor()()
 	if err != nil && ctx.Err() != nil {
 		log.Info("stopped before the node was up", "error", err)
 		return nil
