@@ -119,9 +119,9 @@ bench-fleet: build ## lists of 10,000 hosts, and a command to 1,000 agents (3 mi
 
 .PHONY: bench-scale
 SCALE := files,organizations,history,large,agents
-bench-scale: build ## hosts with 90 days of history, 2,000 organizations, 10,000 agents (over an hour, about 30 GB of disk); ONLY=SECTION runs a part
+bench-scale: build ## hosts with 90 days of history, 2,000 organizations, 10,000 agents (over an hour, about 30 GB of disk); ONLY=SECTION runs a part, KEEP=1 keeps the nodes' data
 	@mkdir -p bench .cache && go build -o .cache/bench ./internal/lab/bench
-	@exec .cache/bench -bin bin -only $(or $(ONLY),$(SCALE)) -out bench/scale.json
+	@exec .cache/bench -bin bin -only $(or $(ONLY),$(SCALE)) $(if $(KEEP),-keep) -out bench/scale.json
 
 bench-agent: build ## the agent against Puppet, CFEngine and Ansible, which it installs as root (8 minutes, on a machine that does nothing else)
 	@scripts/setup-bench-agent
@@ -130,8 +130,8 @@ bench-agent: build ## the agent against Puppet, CFEngine and Ansible, which it i
 	@MUSTER_TEST_BIN=$$PWD/bin go test -tags lab,nomsgpack -v -run '^$$' -bench AgainstAnsible -benchtime 1x -timeout 30m ./internal/lab/bench
 
 .PHONY: bench-web web-pictures
-bench-web: build ## the budgets of the web interface with 10,000 hosts, in Chromium (3 minutes)
-	@go test -tags lab,nomsgpack -v -run '^$$' -bench Budgets -benchtime 1x ./internal/lab/web
+bench-web: build ## the budgets of the web interface with 10,000 hosts, in Chromium (3 minutes); AGED=DIR uses the kept hosts of bench-scale ONLY=large
+	@MUSTER_TEST_AGED=$(AGED) go test -tags lab,nomsgpack -v -run '^$$' -bench Budgets -benchtime 1x ./internal/lab/web
 
 web-pictures: build ## the pictures of docs/how-to/web.md; needs Chromium and pngquant
 	@scripts/web-pictures

@@ -39,8 +39,9 @@ func newMachine(given []state.TableDef, o state.Options, log *slog.Logger, fatal
 // machine is the state machine of a node.
 type machine struct {
 	*fsm.FSM
-	running atomic.Bool // raft has started
-	refused error       // why snapshots could not be loaded at the start, which raft only logs
+	running     atomic.Bool  // raft has started
+	interrupted func() error // returns an error if the start is to end
+	refused     error        // why snapshots could not be loaded at the start, which raft only logs
 }
 
 // Snapshot returns a checkpoint, which takes time for the rows in memory only.
@@ -49,13 +50,34 @@ func (m *machine) Snapshot() (raft.FSMSnapshot, error) { return m.Checkpoint() }
 // Restore loads a snapshot. If that stops a running node, it returns nil, since raft would panic before the node has
 // said why. The snapshot is on the disk, and the state machine applies nothing more.
 func (m *machine) Restore(r io.ReadCloser) error {
-	err := m.FSM.Restore(r)
-	if !m.running.Load() {
-		m.refused = errors.Join(m.refused, err)
-	} else if errors.Is(err, state.ErrStorage) {
+	if m.running.Load() {
+		if err := m.FSM.Restore(r); !errors.Is(err, state.ErrStorage) {
+			return err
+		}
 		return nil
 	}
+	if err := m.interrupted(); err != nil { // raft goes on to older snapshots
+		return errors.Join(err, r.Close())
+	}
+	if wrapper, ok := r.(raft.ReadCloserWrapper); ok {
+		r = interruptible{wrapper, m.interrupted}
+	}
+	err := m.FSM.Restore(r)
+	m.refused = errors.Join(m.refused, err)
 	return err
+}
+
+// interruptible is a snapshot whose reads fail once interrupted does. A large one takes minutes to load.
+type interruptible struct {
+	raft.ReadCloserWrapper
+	interrupted func() error
+}
+
+func (r interruptible) Read(p []byte) (int, error) {
+	if err := r.interrupted(); err != nil {
+		return 0, err
+	}
+	return r.ReadCloserWrapper.Read(p)
 }
 
 // stateFailed stops a node whose state cannot be read or changed.

@@ -140,7 +140,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 		return err
 	}
 	n.peers.add(n.self)
-	if err := n.startRaft(); err != nil {
+	if err := n.startRaft(ctx); err != nil {
 		return err
 	}
 	n.reads = &sharedRequest{send: n.requestReadIndex}
@@ -257,7 +257,7 @@ func openStorage(cfg Config, log hclog.Logger, failed func(error)) (*storage.Sto
 	})
 }
 
-func (n *Node) startRaft() error {
+func (n *Node) startRaft(ctx context.Context) error {
 	if err := os.RemoveAll(filepath.Join(n.cfg.DataDir, restoreDir)); err != nil {
 		return fmt.Errorf("deleting the files of an interrupted restore: %w", err)
 	}
@@ -269,7 +269,7 @@ func (n *Node) startRaft() error {
 		return err
 	}
 	n.store = store
-	machine := &machine{FSM: inner}
+	machine := &machine{FSM: inner, interrupted: ctx.Err}
 	hlog := raftLogger(n.log)
 	err = storage.Guard(n.cfg.DataDir, func() error {
 		n.disk, err = openStorage(n.cfg, hlog, n.diskFailed)
@@ -295,6 +295,8 @@ func (n *Node) startRaft() error {
 		_ = n.transport.Close()
 		if why := n.Err(); why != nil { // more specific than raft's error
 			err = why
+		} else if ctx.Err() != nil { // nothing is damaged
+			err = context.Cause(ctx)
 		}
 		return fmt.Errorf("starting raft: %w", err)
 	}

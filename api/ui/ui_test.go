@@ -148,3 +148,24 @@ func TestOnlyPathsOfScreensGetThePage(t *testing.T) {
 		}
 	}
 }
+
+func TestScreensKeepTheirBudgets(t *testing.T) {
+	const first, further = 60_000, 30_000 // compressed bytes of the list of hosts, and of what another screen adds
+	b := sources(t)
+	loaded := slices.Concat(b.imports("app.js"), b.imports("screens/hosts.js"), []string{"boot.js", "style.css"})
+	size := func(names []string) (sum int) {
+		for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
+			sum += min(len(b.files[name].gzipped()), len(b.files[name].content))
+		}
+		return sum
+	}
+	if got := size(loaded); got > first {
+		t.Errorf("the list of hosts loads %d bytes", got)
+	}
+	for name := range b.files {
+		own := slices.DeleteFunc(b.imports(name), func(name string) bool { return strings.HasPrefix(name, "vendor/") }) // the terminal and YAML
+		if got := size(slices.Concat(loaded, own)) - size(loaded); strings.HasPrefix(name, "screens/") && got > further {
+			t.Errorf("%s loads %d more bytes: import a part when it is used", name, got)
+		}
+	}
+}

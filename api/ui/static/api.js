@@ -136,3 +136,13 @@ async function sendOnce({ method = "GET", path, query, body, etag, headers, as, 
   else if (isJSON && !as) data = parseJSON(data);
   return { status, data, etag: response.headers.get("ETag"), headers: response.headers };
 }
+
+/** settingValue reads a number, boolean, list or object as JSON. Anything else is text, and so is a number that would lose digits. */
+export function settingValue(text) {
+  try {
+    const value = JSON.parse(text);
+    return typeof value === "number" && String(value) !== text ? text : parseJSON(text);
+  } catch {
+    return text;
+  }
+}

@@ -6,6 +6,7 @@ import (
 	"bufio"
 	"fmt"
 	"net/http"
+	"os"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -17,6 +18,8 @@ import (
 	"github.com/chromedp/cdproto/performance"
 	"github.com/chromedp/chromedp"
 	"github.com/chromedp/chromedp/kb"
+
+	"github.com/muster-hq/muster/internal/lab/site"
 )
 
 // loadedKB is the compressed size of the scripts and style sheets that the page has loaded.
@@ -25,7 +28,12 @@ const loadedKB = `performance.getEntriesByType("resource").filter((r) => /\.(js|
 // BenchmarkBudgets prints what the interface costs with 10,000 hosts, and fails above a budget. Times are processor time of the
 // page's main thread, but for that from commit to pixel.
 func BenchmarkBudgets(b *testing.B) {
-	s := startLargeFleet(b, largeFleet)
+	var s *Server
+	if dir := os.Getenv("MUSTER_TEST_AGED"); dir != "" {
+		s = startAgedFleet(b, dir)
+	} else {
+		s = startLargeFleet(b, largeFleet)
+	}
 	p := s.Open("/account")
 	_, err := chromedp.Call(p.Ctx, performance.Enable, performance.EnableParams{TimeDomain: "threadTicks"})
 	must(b, err)
@@ -39,9 +47,18 @@ func BenchmarkBudgets(b *testing.B) {
 
 	p.Requests()
 	p.Eval("new Promise((resolve) => setTimeout(resolve, 20000))")
-	withinBudget(b, "requests of a tab that is idle for 20 s", float64(len(p.Requests())), 0, "")
+	idle := p.Requests()
+	withinBudget(b, "requests of a tab that is idle for 20 s "+strings.Join(idle, " "), float64(len(idle)), 0, "")
 	measureScreens(p)
 	measureMemory(p)
+}
+
+// startAgedFleet starts the node that make bench-scale ONLY=large KEEP=1 has left in dir. The benchmark adds hosts, so it serves once.
+func startAgedFleet(t testing.TB, dir string) *Server {
+	s, _ := lab.Site(t, site.Config{Nodes: 1, Dir: dir, Args: []string{"--snapshot-every", "0"}})
+	s.Org = "fleet"
+	s.Do("POST", "{O}/environments/", `{"name": "Production"}`)
+	return s
 }
 
 func withinBudget(t testing.TB, what string, value, budget float64, unit string) {

@@ -4,6 +4,7 @@ package web
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -58,7 +59,7 @@ func (l *Lab) Dev(t testing.TB, args ...string) *Server {
 // Site starts nodes as processes for this test alone. The server is the first node, and has no organization.
 func (l *Lab) Site(t testing.TB, cfg site.Config) (*Server, *site.Site) {
 	t.Helper()
-	cfg.Bin, cfg.Dir = l.Bin(t), t.TempDir()
+	cfg.Bin, cfg.Dir = l.Bin(t), cmp.Or(cfg.Dir, t.TempDir())
 	nodes, err := site.Start(t.Context(), cfg)
 	must(t, err)
 	t.Cleanup(func() { _ = nodes.Stop() }) // tests kill nodes

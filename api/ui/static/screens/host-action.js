@@ -1,6 +1,6 @@
 // The dialog of an action on one host or many: its fields, then its plan.
 import { html, useMemo, useState } from "../vendor/preact.js";
-import { orgPath, parseJSON } from "../api.js";
+import { orgPath, settingValue } from "../api.js";
 import { fleetPath, onHosts } from "../fleet.js";
 import { useData } from "../live.js";
 import { valuesOf } from "../query.js";
@@ -25,16 +25,6 @@ const powerVerbs = [
 ];
 
 const waiverEnd = (text = "") => (text.includes("-") ? { until: text } : { for: text });
-
-/** settingValue reads a number, boolean, list or object as JSON. Anything else is text, and so is a number that would lose digits. */
-export function settingValue(text) {
-  try {
-    const value = JSON.parse(text);
-    return typeof value === "number" && String(value) !== text ? text : parseJSON(text);
-  } catch {
-    return text;
-  }
-}
 
 /** argvOf returns the words of a command, or the arguments of a script. A command with more than plain words needs a shell. */
 export function argvOf({ line = "", scripted = false }) {

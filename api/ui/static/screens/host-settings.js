@@ -11,7 +11,7 @@ import { useDocument } from "../parts/edit-form.js";
 import { ErrorMessage } from "../parts/error.js";
 import { Marks, SettingButtons, settingText } from "../parts/level-settings.js";
 import { Card, EmptyState } from "../parts/page.js";
-import { SettingForm } from "../parts/setting-form.js";
+import { Screen } from "../parts/screen.js";
 import { closed } from "../parts/setting-origin.js";
 
 const onValues = { on: ["setting", "application", "platform", "distribution", "hostgroup", "role", "membership", "machine"] };
@@ -129,12 +129,11 @@ function Form({ org, env, host, section, name }) {
   const effective = explanations.data.items.find(({ key }) => key === name);
   const origin = winner(effective) && levelOf(winner(effective));
   const preferred = levels.find(({ path }) => path === origin?.path) ?? levels.find(({ kind }) => kind === "host");
-  return html`
-    <${SettingForm} name=${name} levels=${levels} preferred=${preferred} parameters=${parameters} effective=${effective}>
-      ${origin?.kind === "default" && html`<p class="origin">Not set: the <a href=${origin.url}>default of ${origin.name}</a> is effective.</p>`}
-      ${effective?.way.length > 0 && html`<p class="origin">Links to ${effective.way.join(", then to ")}.</p>`}
-    <//>
+  const children = html`
+    ${origin?.kind === "default" && html`<p class="origin">Not set: the <a href=${origin.url}>default of ${origin.name}</a> is effective.</p>`}
+    ${effective?.way.length > 0 && html`<p class="origin">Links to ${effective.way.join(", then to ")}.</p>`}
   `;
+  return html`<${Screen} file="setting-form" props=${{ name, levels, preferred, parameters, effective, children }} />`;
 }
 
 export default function HostSettings({ org, env, host, doc }) {

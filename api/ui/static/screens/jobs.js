@@ -1,5 +1,5 @@
 import { html } from "../vendor/preact.js";
-import { orgPath, withQuery } from "../api.js";
+import { orgPath, settingValue, withQuery } from "../api.js";
 import { changeKind, hostsURL, useFleet } from "../fleet.js";
 import { useData } from "../live.js";
 import { hostURL, orgURL } from "../router.js";
@@ -9,7 +9,6 @@ import { TableCard, textColumn, timeColumn } from "../parts/admin.js";
 import { Collection } from "../parts/collection.js";
 import { Page } from "../parts/page.js";
 import { Status } from "../parts/status.js";
-import { settingValue } from "./host-action.js";
 
 /** The names that ComodIT has for actions on one host. The server defines the actions on selections. */
 const actions = {
