@@ -9,7 +9,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/muster-hq/muster/api/auth"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/limits"
 )
@@ -164,7 +163,7 @@ func (c *call) sender() string {
 	if c.caller.user != nil || c.caller.key != nil {
 		return c.caller.party()
 	}
-	return auth.Network(c.address)
+	return limits.Network(c.address)
 }
 
 // errorDelay is how long an error waits if its sender causes too many.

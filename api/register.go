@@ -3,12 +3,12 @@ package api
 import (
 	"net/mail"
 
-	"github.com/muster-hq/muster/api/auth"
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/account"
 	"github.com/muster-hq/muster/fsm/rules/notify"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/limits"
 )
 
 // register stores a registration until it is confirmed. If the name is taken, the response and its time are the same; only the mail says so.
@@ -39,7 +39,7 @@ func register(c *call, _ *state.View, _ scope) (any, error) {
 	err = c.srv.cfg.Store.Update(c.req.Context(), func(tx *state.Tx) error {
 		tx.SetActor("registration")
 		var err error
-		token, err = account.Register(tx, user, hash, auth.Network(c.address))
+		token, err = account.Register(tx, user, hash, limits.Network(c.address))
 		_, unknown := account.UserByName(tx, doc.Username)
 		taken = unknown == nil
 		if err != nil {

@@ -87,14 +87,15 @@ func (c *byteCounter) Write(p []byte) (int, error) {
 
 // transfers are the checkpoints that a leader sends to followers.
 type transfers struct {
-	running atomic.Int32 // including those that ended within catchUpTime
+	running atomic.Int32 // including those whose followers may still need the log
 
 	mu   sync.Mutex // held while a size is measured
 	dir  string     // the last checkpoint that was measured
 	size int64      // of its stream
 }
 
-// catchUpTime is how long a follower is expected to need the log after it has received a snapshot.
+// catchUpTime is the least time that a follower is expected to need the log after it has received a snapshot. After a longer transfer
+// it is as long as that took, since the log has grown meanwhile.
 const catchUpTime = 10 * time.Second
 
 // streamCheckpoint returns the stream of a checkpoint for a follower, and its size. Raft needs that first, so the
@@ -109,7 +110,8 @@ func (n *Node) streamCheckpoint(dir string) (io.ReadCloser, int64, error) {
 	}
 	t := &n.transfers
 	t.running.Add(1)
-	ended := func() { time.AfterFunc(catchUpTime, func() { t.running.Add(-1) }) }
+	began := time.Now()
+	ended := func() { time.AfterFunc(max(catchUpTime, time.Since(began)), func() { t.running.Add(-1) }) }
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.dir != dir {

@@ -185,7 +185,7 @@ func checkAdvice(t *testing.T, err error) {
 	}
 }
 
-// The node refuses to start, or stops when it reads a damaged row.
+// The node refuses to start, or stops when it reads a damaged row and refuses from then on.
 func TestNodeWithDamagedCheckpointStops(t *testing.T) {
 	t.Parallel()
 	c := clustertest.New(t, 1, onDisk(), clustertest.WithStore(storage.WAL))
@@ -206,7 +206,9 @@ func TestNodeWithDamagedCheckpointStops(t *testing.T) {
 						t.Fatal("all rows can be read")
 					}
 					<-n.Done()
-					err = n.Err()
+					checkAdvice(t, n.Err())
+					n.Abort()
+					_, err = open(t, cluster.Config{Name: "node-0", DataDir: dir, Timing: cluster.Timing{SegmentBytes: 16 << 10}})
 				}
 				checkAdvice(t, err)
 			})
@@ -324,4 +326,14 @@ func TestRestoreThatWouldFillADiskIsRefused(t *testing.T) {
 		t.Errorf("the restore: %v", err)
 	}
 	must(t, readRows(t, c.Node(0), 2))
+}
+
+func TestSizeOfTheStateCountsRowsThatNoSnapshotHas(t *testing.T) {
+	t.Parallel()
+	n := clustertest.New(t, 1, onDisk()).Node(0)
+	before := n.Stats().StateBytes
+	putRows(t, n, 1)
+	if after := n.Stats().StateBytes; after < before+8<<10 {
+		t.Errorf("the state had %d bytes, and has %d with the rows", before, after)
+	}
 }

@@ -11,7 +11,7 @@ import (
 const (
 	compactCheck  = 500 * time.Millisecond // interval at which the log's growth is checked
 	trailingLeast = 256                    // minimum of entries that stay in the log, for followers that are slightly behind
-	sendingFactor = 4                      // multiplies SnapshotBytes while a follower gets a snapshot, since it needs the entries after it
+	sendingFactor = 4                      // see sendingLimit
 )
 
 // snapshotDue reports whether to take a snapshot, given the growth of the log since the last one. Raft itself counts
@@ -21,13 +21,22 @@ func (n *Node) snapshotDue(grown int64) bool {
 		return true
 	}
 	if n.transfers.running.Load() > 0 {
-		return uint64(grown)/sendingFactor >= n.cfg.Timing.SnapshotBytes
+		return uint64(grown) >= sendingLimit(n.cfg.Timing.SnapshotBytes, uint64(n.disk.Snapshots.NewestBytes()), n.disk.Disk.Low())
 	}
 	_, written := n.disk.Snapshots.Newest()
 	if n.disk.Disk.Low() && !written.IsZero() && time.Since(written) > n.cfg.Timing.Collect/6 { // old snapshots keep the files of deleted rows
 		return true
 	}
 	return uint64(grown) >= n.cfg.Timing.SnapshotBytes
+}
+
+// sendingLimit returns how many bytes the log may grow by while a follower gets a snapshot. The follower needs the entries after that,
+// or it gets one snapshot after another. Only a log that is larger than the state is worth less to it than a new snapshot.
+func sendingLimit(usual, state uint64, lowOnDisk bool) uint64 {
+	if lowOnDisk {
+		return sendingFactor * usual
+	}
+	return max(sendingFactor*usual, state)
 }
 
 // compact takes snapshots when they are due, until ctx ends.

@@ -33,6 +33,11 @@ func (n *Node) diskChecker() func(context.Context) {
 	}
 }
 
+// stateBytes returns the size of the state. A snapshot also has the rows that stay in memory, but not those written since.
+func (n *Node) stateBytes() int64 {
+	return max(n.disk.Snapshots.NewestBytes(), n.store.DiskBytes()+n.store.BufferedBytes())
+}
+
 // checkSpace measures the free space, and logs when it becomes too small or is large enough again.
 func (n *Node) checkSpace() {
 	free, total, err := n.cfg.Disk.Space(n.cfg.DataDir)
@@ -45,7 +50,7 @@ func (n *Node) checkSpace() {
 	} else if changed {
 		n.log.Info("the disk has enough space again", "data", n.cfg.DataDir)
 	}
-	low := free < storage.Needed(n.disk.Snapshots.NewestBytes(), total)
+	low := free < storage.Needed(n.stateBytes(), total)
 	if changed := n.disk.Disk.SetLow(low); changed && low {
 		n.log.Error(n.lowDiskWarning(), "data", n.cfg.DataDir)
 	} else if changed {
@@ -56,7 +61,7 @@ func (n *Node) checkSpace() {
 func (n *Node) lowDiskWarning() string {
 	free, total, _ := n.cfg.Disk.Space(n.cfg.DataDir) // checkSpace reports an error
 	return fmt.Sprintf("the cluster refuses new data, since this node's disk has %d MiB free and needs %d MiB: make room, or enlarge it",
-		free>>20, storage.Needed(n.disk.Snapshots.NewestBytes(), total)>>20)
+		free>>20, storage.Needed(n.stateBytes(), total)>>20)
 }
 
 // noRoom returns the error for writes that add data if the disk of a running member is low, since each member stores

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"os"
+	"path/filepath"
 	"sync/atomic"
 
 	"github.com/hashicorp/raft"
@@ -20,6 +22,10 @@ const (
 	storeDir   = "store"   // rows that the state keeps on disk; its checkpoints are in raft's snapshots
 	restoreDir = "restore" // rows of the snapshots that are being restored
 )
+
+// verifyFile exists in the data directory after a node has stopped because of its rows. A start then reads them all, so that a damaged
+// node does not come back as healthy.
+const verifyFile = "verify"
 
 // newMachine returns an empty state with the given tables and the cluster's own, and the state machine that
 // applies the log to it. fatal is called when an entry cannot be applied.
@@ -41,6 +47,7 @@ type machine struct {
 	*fsm.FSM
 	running     atomic.Bool  // raft has started
 	interrupted func() error // returns an error if the start is to end
+	verify      bool         // a checkpoint is read completely before it is loaded
 	refused     error        // why snapshots could not be loaded at the start, which raft only logs
 }
 
@@ -60,6 +67,12 @@ func (m *machine) Restore(r io.ReadCloser) error {
 		return errors.Join(err, r.Close())
 	}
 	if wrapper, ok := r.(raft.ReadCloserWrapper); ok {
+		if c, ok := wrapper.WrappedReadCloser().(interface{ CheckpointDir() string }); ok && m.verify {
+			if err := state.WriteCheckpoint(checkedStream{check: m.interrupted, w: io.Discard}, disk.Pebble{}, c.CheckpointDir()); err != nil {
+				m.refused = errors.Join(m.refused, err)
+				return errors.Join(err, r.Close())
+			}
+		}
 		r = interruptible{wrapper, m.interrupted}
 	}
 	err := m.FSM.Restore(r)
@@ -95,5 +108,8 @@ func (n *Node) stateFailed(err error) {
 
 // stateDamaged stops a node that cannot use its stored rows.
 func (n *Node) stateDamaged(err error) {
+	if failed := os.WriteFile(filepath.Join(n.cfg.DataDir, verifyFile), nil, 0o600); failed != nil {
+		n.log.Warn("the next start will not verify the rows", "error", failed)
+	}
 	n.diskFailed(fmt.Errorf("%w (if its files are damaged: %s)", err, storage.RepairAdvice))
 }

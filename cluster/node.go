@@ -269,7 +269,11 @@ func (n *Node) startRaft(ctx context.Context) error {
 		return err
 	}
 	n.store = store
-	machine := &machine{FSM: inner, interrupted: ctx.Err}
+	machine, verify := &machine{FSM: inner, interrupted: ctx.Err}, filepath.Join(n.cfg.DataDir, verifyFile)
+	if _, err := os.Stat(verify); err == nil {
+		n.log.Warn("verifying all rows, since this node has stopped because of them")
+		machine.verify = true
+	}
 	hlog := raftLogger(n.log)
 	err = storage.Guard(n.cfg.DataDir, func() error {
 		n.disk, err = openStorage(n.cfg, hlog, n.diskFailed)
@@ -299,6 +303,9 @@ func (n *Node) startRaft(ctx context.Context) error {
 			err = context.Cause(ctx)
 		}
 		return fmt.Errorf("starting raft: %w", err)
+	}
+	if machine.verify && machine.refused == nil {
+		_ = os.Remove(verify) // otherwise the next start verifies again
 	}
 	n.disk.Started()
 	machine.running.Store(true)

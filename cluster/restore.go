@@ -127,7 +127,7 @@ func (n *Node) RestoreSealed(ctx context.Context, r io.Reader, keys *seal.Keyrin
 	}
 	if err := backup.Restore(checkedStream{check: check, r: io.TeeReader(r, &size)}); err != nil {
 		if full != nil || errors.Is(err, state.ErrStorage) {
-			return &model.Error{Code: model.Conflict, Err: err, Messages: []string{"the snapshot does not fit on the disk of " + n.cfg.Name + ": make room; nothing was changed"}}
+			return &model.Error{Code: model.Conflict, Err: err, Messages: []string{"the snapshot does not fit on the disk of " + n.cfg.Name + ": each node needs free space of twice its size; nothing was changed"}}
 		}
 		if ctx.Err() != nil || !errors.Is(err, state.ErrDecode) {
 			return &model.Error{Code: model.Unavailable, Err: err, Messages: []string{"the snapshot was not received completely; nothing was changed"}}

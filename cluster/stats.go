@@ -18,7 +18,7 @@ type Observer interface {
 // Stats are what a node knows without asking others.
 type Stats struct {
 	LeaderChanges uint64               // seen since the node was opened
-	StateBytes    int64                // size of the newest snapshot
+	StateBytes    int64                // on disk, with the rows that wait to be written
 	Certificates  map[string]time.Time // when each kind expires
 	Keys          map[string]time.Time // when each kind was created; a kind that is not known yet is missing
 }
@@ -28,7 +28,7 @@ func (n *Node) Stats() Stats {
 	id, view := n.id.Identity(), n.Local()
 	s := Stats{
 		LeaderChanges: n.elections.total.Load(),
-		StateBytes:    n.disk.Snapshots.NewestBytes(),
+		StateBytes:    n.stateBytes(),
 		Certificates:  map[string]time.Time{"node": id.Expires(), "ca": id.CA.NotAfter},
 		Keys:          map[string]time.Time{"cluster": state.ClusterKeysOf(view).Since, "node_ca": authorityOf(view).Since, "bus_ca": siteOf(view).Since},
 	}

@@ -269,6 +269,11 @@ func (n *Node) Status(ctx context.Context) (*Status, error) {
 		s.Members = append(s.Members, *m)
 	}
 	slices.SortFunc(s.Members, func(a, b MemberStatus) int { return strings.Compare(a.Name, b.Name) })
+	for _, m := range s.Members {
+		if infos[m.Name].LowOnDisk {
+			s.addProblem("the disk of " + m.Name + " has no room for new data: make room there, or stop that node")
+		}
+	}
 	s.CA = caStatusOf(n.Local(), s.Members, infos)
 	n.checkExport(&s.Key, infos)
 	s.checkVoters(infos)

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/golang-lru/v2/simplelru"
+
+	"github.com/muster-hq/muster/internal/limits"
 )
 
 // Limits of the guard. Accounts are never locked: an attempt waits at most maxDelay, or is refused.
@@ -91,16 +93,8 @@ func (e *DelayError) Error() string {
 	return fmt.Sprintf("too many attempts failed or are running: try again in %s", max(e.After.Round(time.Second), time.Second))
 }
 
-// Network returns the address, or for IPv6 the /64 network, since one customer usually has all of it.
-func Network(a netip.Addr) string {
-	if p, err := a.Prefix(64); a.Is6() && err == nil {
-		return p.String()
-	}
-	return a.String()
-}
-
 func ofAddress(from netip.Addr) counter {
-	return newCounter(10, 10*time.Second, "address", Network(from))
+	return newCounter(10, 10*time.Second, "address", limits.Network(from))
 }
 
 // BeginAttempt waits until an attempt for an account from an address may be checked. No more attempts run at once than may fail
@@ -109,7 +103,7 @@ func ofAddress(from netip.Addr) counter {
 // A caller that logged in from the same address before is delayed only by failures of that pair, so that others cannot lock out
 // the owner of an account.
 func (g *Guard) BeginAttempt(ctx context.Context, account string, from netip.Addr) (*Attempt, error) {
-	pair := newCounter(10, time.Second, "pair", account, Network(from))
+	pair := newCounter(10, time.Second, "pair", account, limits.Network(from))
 	a := &Attempt{g: g, pair: &pair, counters: []counter{pair}, known: g.isKnown(pair), from: from}
 	if !a.known {
 		a.counters = []counter{newCounter(5, 5*time.Second, "account", account), ofAddress(from)}

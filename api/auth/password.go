@@ -111,7 +111,7 @@ func (p *Passwords) turn(ctx context.Context, a *Attempt) (release func(), err e
 	} else if a.known {
 		turns = p.known
 	}
-	release, err = turns.Acquire(ctx, Network(a.from))
+	release, err = turns.Acquire(ctx, limits.Network(a.from))
 	if errors.Is(err, limits.ErrBusy) {
 		return nil, &DelayError{time.Second}
 	}

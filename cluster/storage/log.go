@@ -33,8 +33,8 @@ const (
 )
 
 // RepairAdvice says how to repair a node with a damaged directory.
-const RepairAdvice = "on another member run `muster cluster remove` for this node, empty its data directory and let it join again " +
-	"with --join and --token-file (without them it creates a second cluster); a node that was alone needs a copy of its directory"
+const RepairAdvice = "empty the directory cluster below this node's --data, and let it join again with --join and --token-file " +
+	"(without them it creates a second cluster); a node that was alone needs `muster cluster snapshot restore`"
 
 // ErrDamaged means that data on this node's disk was changed or lost.
 var ErrDamaged = errors.New("the raft log on disk is damaged: " + RepairAdvice)

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/poll"
 )
@@ -61,6 +62,10 @@ func TestServerStopsWhenDiskIsFull(t *testing.T) {
 	})
 	if model.CodeOf(err) != model.Forbidden || !strings.Contains(err.Error(), "disk is nearly full") {
 		t.Fatalf("adding data to a nearly full disk: %v", err)
+	}
+	var status spec.ClusterStatus
+	if err := c.Call(t.Context(), client.Op{Name: "cluster.show"}, &status); err != nil || status.Healthy || !strings.Contains(fmt.Sprint(status.Problems), "no room") {
+		t.Errorf("the status of a cluster that refuses new data is %+v: %v", status, err)
 	}
 	n.do(pw, "organization", "delete", "deleted")
 

@@ -60,13 +60,7 @@ func addressOf(a net.Addr) string {
 	if err != nil {
 		return a.String()
 	}
-	ip := at.Addr().Unmap()
-	if ip.Is6() {
-		if network, err := ip.Prefix(64); err == nil {
-			return network.String()
-		}
-	}
-	return ip.String()
+	return limits.Network(at.Addr().Unmap())
 }
 
 // admit registers a connection. It returns false if the hub is closed.

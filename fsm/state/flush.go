@@ -39,6 +39,9 @@ func (s *Store) DiskBytes() (n int64) {
 	return n
 }
 
+// BufferedBytes returns the memory of the rows that wait to be written to disk.
+func (s *Store) BufferedBytes() int64 { return s.pub.Load().buffered }
+
 // Close deletes the directory of the store. After it, views fail to read rows that were on disk. It may be called more
 // than once.
 func (s *Store) Close() error {

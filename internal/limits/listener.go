@@ -2,23 +2,31 @@ package limits
 
 import (
 	"context"
-	"math"
 	"net"
 	"net/netip"
 	"sync"
 )
 
-// listener limits the connections of each address.
+// Network returns the address, or for IPv6 the /64 network, since one customer usually has all of it.
+func Network(a netip.Addr) string {
+	if p, err := a.Prefix(64); a.Is6() && err == nil {
+		return p.String()
+	}
+	return a.String()
+}
+
+// listener limits the connections of each Network, and of all together.
 type listener struct {
 	net.Listener
-	of     *Turns
+	all    *Shares
+	each   *Turns
 	exempt func(netip.Addr) bool
 }
 
-// NewListener returns a listener that closes a new connection at once if its address has n open ones. Addresses for which exempt returns
-// true have no limit.
-func NewListener(ln net.Listener, n int, exempt func(netip.Addr) bool) net.Listener {
-	return &listener{ln, NewTurns(math.MaxInt, n, 0), exempt}
+// NewListener returns a listener that closes a new connection at once if total are open, or if its Network has n or its half of what is
+// left. Addresses for which exempt returns true are only limited by total.
+func NewListener(ln net.Listener, total, n int, exempt func(netip.Addr) bool) net.Listener {
+	return &listener{ln, NewShares(total), NewTurns(total, n, 0), exempt}
 }
 
 // Accept implements net.Listener.
@@ -28,17 +36,28 @@ func (l *listener) Accept() (net.Conn, error) {
 		if err != nil {
 			return nil, err
 		}
-		from, err := netip.ParseAddrPort(conn.RemoteAddr().String())
-		if err != nil || l.exempt(from.Addr().Unmap()) {
-			return conn, nil
+		if release := l.admit(conn.RemoteAddr()); release != nil {
+			return &limitedConn{conn, sync.OnceFunc(release)}, nil
 		}
-		release, err := l.of.Acquire(context.Background(), from.Addr().Unmap().String()) // does not wait
-		if err != nil {
-			_ = conn.Close()
-			continue
-		}
-		return &limitedConn{conn, sync.OnceFunc(release)}, nil
+		_ = conn.Close()
 	}
+}
+
+// admit counts a connection until release is called. It returns nil if a limit is reached.
+func (l *listener) admit(remote net.Addr) (release func()) {
+	var party []string
+	end := func() {}
+	if from, err := netip.ParseAddrPort(remote.String()); err == nil && !l.exempt(from.Addr().Unmap()) {
+		party = []string{Network(from.Addr().Unmap())}
+		if end, err = l.each.Acquire(context.Background(), party[0]); err != nil { // does not wait
+			return nil
+		}
+	}
+	if !l.all.Take(1, party...) {
+		end()
+		return nil
+	}
+	return func() { l.all.Add(-1, party...); end() }
 }
 
 // limitedConn counts until it is closed.

@@ -59,8 +59,8 @@ Each command calls one node: that in --api, or the first in --server that respon
 			{use: "status", short: "Show members, leader and health", access: offline, run: clusterStatus,
 				long: `Show members, leader and health, as reported by the first node that knows a leader.
 
-The exit status is 0 if all expected voters are healthy, the clocks agree and all brokers work,
-3 if not, 1 without a leader, and 69 if no node responds.`},
+The exit status is 0 if all expected voters are healthy, the clocks agree, all brokers work and
+all disks have room, 3 if not, 1 without a leader, and 69 if no node responds.`},
 			healthCommand(), token,
 			{use: "join ADDRESS", short: "Make the node, which must be empty, a member of the cluster at ADDRESS", route: "cluster.join", extra: 1, send: reports("joined the cluster at %s"),
 				flags: func(f *pflag.FlagSet) { f.String("token-file", "", "file holding the join token") },

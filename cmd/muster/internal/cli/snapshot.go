@@ -42,6 +42,7 @@ as a whole, so restore, inspect and verify need --key-file for it.`,
 			{use: "save FILE", short: "Write a snapshot of the running cluster to a file", run: saveSnapshot,
 				long: `Write a snapshot of the running cluster to a file. It contains all writes that were acknowledged before.
 The file is created with mode 0600 once it is complete and checked, and replaces an existing one. FILE may also be a link, a pipe or a device, or - for the standard output.
+For the last three the snapshot is first written to $TMPDIR, which needs room for it.
 
 It contains secrets: protect it like a password.`},
 			listBackupsCommand(), fetchBackupCommand(),

@@ -5,12 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/netip"
 	"strings"
 
 	"github.com/muster-hq/muster/api"
 	"github.com/muster-hq/muster/cluster"
 	"github.com/muster-hq/muster/dispatch/bus"
 	"github.com/muster-hq/muster/dispatch/bus/rabbitauth"
+	"github.com/muster-hq/muster/internal/limits"
 )
 
 const adminListenHelp = "private `address` for /metrics, the health checks and RabbitMQ's /bus/auth, like :8003; it asks for no login (default: none, and no metrics are collected)"
@@ -34,6 +36,7 @@ func (m *server) serveAdmin() error {
 	if err != nil {
 		return err
 	}
+	ln = limits.NewListener(ln, adminConnections(openFilesLimit()), 0, func(netip.Addr) bool { return true })
 	m.admin = api.NewHTTPServer(m.adminHandler(), m.log)
 	go func() {
 		if err := m.admin.Serve(ln); !errors.Is(err, http.ErrServerClosed) {

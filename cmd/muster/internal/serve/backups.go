@@ -36,6 +36,7 @@ type backups struct {
 	name  string        // of this node
 	node  snapshotSaver
 	space func(dir string) (free, total int64, err error)
+	size  func() int64 // returns the bytes of the state
 	log   *slog.Logger
 	last  atomic.Pointer[spec.Backup]
 	local func() *state.View // returns this node's state, which has the result of backups to S3
@@ -49,6 +50,7 @@ type snapshotSaver interface {
 
 func newBackups(cfg config, n *cluster.Node, log *slog.Logger) *backups {
 	b := &backups{dir: cfg.SnapshotDir, every: cfg.SnapshotEvery, keep: cfg.SnapshotKeep, age: cfg.SnapshotAge, name: n.Name(), node: n, space: storage.DiskSpace, log: log, local: n.Local}
+	b.size = func() int64 { return n.Stats().StateBytes }
 	b.probe = filepath.Join(cfg.clusterDir(), "lock")
 	if b.dir == "" {
 		b.dir = filepath.Join(cfg.Data, "snapshots")
@@ -94,20 +96,20 @@ func (b *backups) run(ctx context.Context) {
 
 // runOnce writes a snapshot and returns the time until the next. The status shows every result; the log reports a full disk only once.
 func (b *backups) runOnce(ctx context.Context) (next time.Duration) {
-	was := b.last.Load()
-	if was == nil {
-		was = &spec.Backup{}
+	status := *cmp.Or(b.last.Load(), &spec.Backup{})
+	_ = b.prune(time.Now()) // may make room after a change of the settings; the next call reports an error
+	linked := b.canLink()
+	asFile := !linked || b.fileDue(time.Now())
+	noFile := b.checkSpace(asFile, linked)
+	if noFile != nil && !strings.HasPrefix(status.Error, pausedPrefix) {
+		b.log.Error("scheduled snapshots are paused", "directory", b.dir, "error", noFile)
 	}
-	status := *was
-	asFile := b.fileDue(time.Now())
-	if err := b.checkSpace(asFile); err != nil {
-		if status.Error = err.Error(); !strings.HasPrefix(was.Error, pausedPrefix) {
-			b.log.Error("scheduled snapshots are paused", "directory", b.dir, "error", err)
-		}
+	if noFile != nil && (!linked || b.checkSpace(false, linked) != nil) { // otherwise checkpoints go on
+		status.Error = noFile.Error()
 		b.last.Store(&status)
 		return min(b.every, time.Minute)
 	}
-	done, err := b.write(ctx, asFile)
+	done, err := b.write(ctx, asFile && noFile == nil)
 	if ctx.Err() != nil && err != nil {
 		return b.every
 	}
@@ -117,9 +119,11 @@ func (b *backups) runOnce(ctx context.Context) (next time.Duration) {
 		b.last.Store(&status)
 		return min(b.every, time.Minute)
 	}
-	if err := b.prune(time.Now()); err != nil {
-		done.Error = err.Error()
+	if err = b.prune(time.Now()); err != nil {
 		b.log.Error("old snapshots could not be removed", "directory", b.dir, "error", err)
+	}
+	if err = cmp.Or(noFile, err); err != nil {
+		done.Error = err.Error()
 	}
 	b.last.Store(done)
 	return b.every
@@ -128,37 +132,42 @@ func (b *backups) runOnce(ctx context.Context) (next time.Duration) {
 // pausedPrefix begins the error in the status while snapshots are paused.
 const pausedPrefix = "paused: "
 
-// fileDue reports whether the next snapshot is a file: the last one is a day old or would expire, or a checkpoint would be a copy as well.
+// fileDue reports whether the last file is a day old or would expire.
 func (b *backups) fileDue(now time.Time) bool {
-	if last := newestFile(b.list()); last.path == "" || now.Sub(last.at) >= min(fileEvery, cmp.Or(b.age, fileEvery)) || last.at.After(now) {
-		return true
-	}
-	link := filepath.Join(b.dir, b.tempPrefix()+"0")
-	return errors.Join(os.Link(b.probe, link), os.Remove(link)) != nil
+	last := newestFile(b.list())
+	return last.path == "" || now.Sub(last.at) >= min(fileEvery, cmp.Or(b.age, fileEvery)) || last.at.After(now)
 }
 
-// checkSpace returns an error if another file or checkpoint of the size of the newest would fill the disk.
-func (b *backups) checkSpace(asFile bool) error {
-	dir := b.dir
-	if _, err := os.Stat(dir); err != nil {
-		dir = filepath.Dir(dir) // the first snapshot creates it
-	}
-	free, total, err := b.space(dir)
+// canLink reports whether the snapshots are on the file system of the state. Otherwise a checkpoint would be a copy, like a file.
+func (b *backups) canLink() bool {
+	link := filepath.Join(b.dir, b.tempPrefix()+"0")
+	return errors.Join(os.MkdirAll(b.dir, 0o700), os.Link(b.probe, link), os.Remove(link)) == nil
+}
+
+// checkSpace returns an error if another file or checkpoint would fill the disk. On the disk of the state, a file must also leave the
+// room without which the cluster refuses new data.
+func (b *backups) checkSpace(asFile, linked bool) error {
+	free, total, err := b.space(b.dir)
 	if err != nil {
 		return nil //nolint:nilerr // unknown space is no reason to write no snapshot
 	}
-	need := int64(0)
+	what, need, reserve := "a checkpoint", int64(0), int64(0)
+	if asFile {
+		what, need = "a snapshot file", b.size()
+	}
 	for _, old := range b.list() {
-		if asFile {
-			need = int64(old.status().Bytes)
-		} else if size, ok := state.CheckpointBytes(old.path); ok {
+		if size, ok := state.CheckpointBytes(old.path); ok && !asFile {
 			need = size
 		}
 	}
-	if !storage.NearlyFull(free-need, total) {
+	if asFile && linked {
+		reserve = storage.Needed(need, total)
+	}
+	if !storage.NearlyFull(free-need, total) && free-need >= reserve {
 		return nil
 	}
-	return fmt.Errorf("%sthe disk under %s has %d MiB free, and a snapshot takes %d MiB: make room, or keep fewer (--snapshot-keep)", pausedPrefix, dir, free>>20, need>>20)
+	return fmt.Errorf("%sthe disk under %s has %d MiB free, which is too little for %s of %d MiB: make room, or keep fewer (--snapshot-keep)",
+		pausedPrefix, b.dir, free>>20, what, need>>20)
 }
 
 // write writes a file or a checkpoint.

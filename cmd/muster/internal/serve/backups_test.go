@@ -56,7 +56,7 @@ func (e emptyState) SaveCheckpoint(_ context.Context, dir string) (state.Snapsho
 }
 
 func TestOneSnapshotADayIsAFile(t *testing.T) {
-	b := &backups{dir: t.TempDir(), every: time.Hour, keep: 2, name: "n1", node: emptyState{t}, log: slog.New(slog.DiscardHandler), space: storage.DiskSpace}
+	b := &backups{dir: t.TempDir(), every: time.Hour, keep: 2, name: "n1", node: emptyState{t}, log: slog.New(slog.DiscardHandler), space: storage.DiskSpace, size: sized(0)}
 	b.probe = filepath.Join(t.TempDir(), "lock")
 	turn := func(want ...string) {
 		t.Helper()
@@ -89,7 +89,7 @@ func TestSnapshotsPauseWhileTheDiskIsNearlyFull(t *testing.T) {
 	free, log := int64(10<<30), &bytes.Buffer{}
 	b := &backups{
 		dir: filepath.Join(t.TempDir(), "snapshots"), every: time.Hour, keep: 5, name: "n1", node: emptyState{t}, log: slog.New(slog.NewTextHandler(log, nil)),
-		space: func(string) (int64, int64, error) { return free, 100 << 30, nil },
+		space: func(string) (int64, int64, error) { return free, 100 << 30, nil }, size: sized(100),
 	}
 	turns := func(want time.Duration, files int) {
 		t.Helper()
@@ -121,7 +121,7 @@ func TestSnapshotsPauseWhileTheDiskIsNearlyFull(t *testing.T) {
 
 // The new snapshot is reported together with the error.
 func TestStatusReportsSnapshotsThatCannotBeRemoved(t *testing.T) {
-	b := &backups{dir: t.TempDir(), every: time.Hour, keep: 1, name: "n1", node: emptyState{t}, log: slog.New(slog.DiscardHandler), space: storage.DiskSpace}
+	b := &backups{dir: t.TempDir(), every: time.Hour, keep: 1, name: "n1", node: emptyState{t}, log: slog.New(slog.DiscardHandler), space: storage.DiskSpace, size: sized(0)}
 	stuck := filepath.Join(b.dir, "muster-n1-20200101T000000.000Z.snapshot", "file") // a directory with something in it
 	if err := os.MkdirAll(stuck, 0o700); err != nil {
 		t.Fatal(err)
@@ -135,5 +135,33 @@ func TestStatusReportsSnapshotsThatCannotBeRemoved(t *testing.T) {
 	}
 	if _, err := os.Stat(last.File); err != nil {
 		t.Error(err)
+	}
+}
+
+func sized(bytes int64) func() int64 { return func() int64 { return bytes } }
+
+func TestDailyFileLeavesRoomForNewDataAndCheckpointsGoOn(t *testing.T) {
+	const size, total = 1 << 30, 100 << 30
+	free := storage.Needed(size, total) + size - 1
+	b := &backups{
+		dir: t.TempDir(), probe: filepath.Join(t.TempDir(), "lock"), every: time.Hour, keep: 5, name: "n1", node: emptyState{t}, log: slog.New(slog.DiscardHandler),
+		space: func(string) (int64, int64, error) { return free, total, nil }, size: sized(size),
+	}
+	if err := os.WriteFile(b.probe, nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for range 3 {
+		b.runOnce(t.Context())
+	}
+	if all, last := b.list(), b.last.Load(); len(all) != 3 || newestFile(all).path != "" || !strings.Contains(last.Error, "too little for a snapshot file") {
+		t.Errorf("without room for a file there are %v, and the status is %+v", all, last)
+	}
+	free++
+	if b.runOnce(t.Context()); newestFile(b.list()).path == "" || b.last.Load().Error != "" {
+		t.Errorf("with room for a file there are %v, and the status is %+v", b.list(), b.last.Load())
+	}
+	free, b.keep = 0, 1
+	if b.runOnce(t.Context()); len(b.list()) != 1 {
+		t.Errorf("to keep fewer has no effect on a full disk: %v", b.list())
 	}
 }

@@ -40,7 +40,7 @@ func newGauges(m *server) *gauges {
 	define("disk_free_bytes", "Free space on the disk of the data directory.")
 	define("disk_size_bytes", "Size of the disk of the data directory.")
 	define("disk_needed_bytes", "Free space below which the cluster refuses new data.")
-	define("state_bytes", "Size of the newest snapshot of Raft.")
+	define("state_bytes", "Size of the state on disk.")
 	define("bus_up", "1 if the leader can send through the broker, or through at least one embedded hub.")
 	define("hub_connections", "Connections to this node's embedded hub.")
 	define("hub_logins_shed_total", "Connections that this node closed before their handshake, since it was busy or full.")

@@ -61,13 +61,13 @@ func readSecret(path string) (string, error) {
 	return s, nil
 }
 
-// limitConnections limits the connections of each address, except trusted proxies.
+// limitConnections limits all connections together, and those of each address that is no trusted proxy.
 func (c config) limitConnections(ln net.Listener) (net.Listener, error) {
 	proxies, err := auth.ParseProxies(strings.Split(c.TrustedProxies, ","))
 	if err != nil {
 		return nil, err
 	}
-	return limits.NewListener(ln, c.Connections.API, proxies.Trusts), nil
+	return limits.NewListener(ln, apiConnections(openFilesLimit()), c.Connections.API, proxies.Trusts), nil
 }
 
 // withProxyProtocol accepts the PROXY protocol from the trusted proxies. From others its header is an invalid HTTP request.
