@@ -9,7 +9,7 @@ type ClusterStatus struct {
 	Epoch     uint64          `json:"epoch"`                   // grows with each restore, recovery or reset of the time
 	Schema    int             `json:"schema"`                  // version of the state's schema
 	Voters    int             `json:"voters"`                  // number of voting members
-	Healthy   bool            `json:"healthy"`                 // there is a leader, all expected voters are healthy, the clocks agree, and the brokers work
+	Healthy   bool            `json:"healthy"`                 // there is a leader, all expected voters are healthy, the clocks agree, the brokers work, and the disks have room
 	Warnings  []string        `json:"warnings,omitempty"`      // what an administrator should look after, and how
 	Tolerance int             `json:"failureTolerance"`        // voters that may fail while the cluster still works
 	Elections int             `json:"elections,omitempty"`     // of leaders in the last 15 minutes

@@ -64,7 +64,7 @@ func TestServerStopsWhenDiskIsFull(t *testing.T) {
 		t.Fatalf("adding data to a nearly full disk: %v", err)
 	}
 	var status spec.ClusterStatus
-	if err := c.Call(t.Context(), client.Op{Name: "cluster.show"}, &status); err != nil || status.Healthy || !strings.Contains(fmt.Sprint(status.Problems), "no room") {
+	if err := c.Call(t.Context(), client.Op{Name: "cluster.show"}, &status); err != nil || status.Healthy || !strings.Contains(fmt.Sprint(status.Warnings), "no room") {
 		t.Errorf("the status of a cluster that refuses new data is %+v: %v", status, err)
 	}
 	n.do(pw, "organization", "delete", "deleted")
