@@ -357,13 +357,18 @@ func readContent(r Reader, rec *record, digest string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+	return readChunks(r, rec.key, head, digest)
+}
+
+func readChunks(r Reader, key string, head contentHead, digest string) ([]byte, error) {
 	var packed []byte
 	for n := range head.chunks {
-		part := r.peek(tableChunks, head.chunkKey(rec.key, n))
+		part := r.peek(tableChunks, head.chunkKey(key, n))
 		if part == nil {
 			return nil, fmt.Errorf("%w: chunk %d of %d is missing", ErrDecode, n+1, head.chunks)
 		}
-		if value, err = openValue(r, part); err != nil {
+		value, err := openValue(r, part)
+		if err != nil {
 			return nil, err
 		}
 		packed = append(packed, value...)

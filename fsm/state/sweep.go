@@ -15,16 +15,24 @@ import (
 const sweepContents = 1 << 23
 
 // sweep finds out which contents the rows of a view reference. It knows a content only by a hash of its domain and digest. A collision
-// keeps a content until the next collection, which has another seed. If there are too many contents, a sweep covers only those in a
+// lasts only until the next collection, which has another seed, and a deletion takes two. If there are too many contents, a sweep covers only those in a
 // range of hashes, and the next one reads all rows again.
 type sweep struct {
 	scan     *scan
 	most     int
 	seed     maphash.Seed
-	from, to uint64   // the hashes that it covers, including both
-	hashes   []uint64 // sorted: of the contents that it covers, and of all lists
-	found    []bool   // whether the content with each of the hashes is referenced
+	from, to uint64    // the hashes that it covers, including both
+	hashes   []uint64  // sorted: of the contents that it covers, and of all lists
+	found    []finding // for each of the hashes
 }
+
+// finding is a set of facts about a content.
+type finding uint8
+
+const (
+	isReferenced finding = 1 << iota
+	isUnread             // a list whose references are not added yet
+)
 
 func newSweep(scan *scan, most int) *sweep {
 	return &sweep{scan: scan, most: most, seed: maphash.MakeSeed(), to: math.MaxUint64}
@@ -44,12 +52,12 @@ func (s *sweep) hashOf(key string, head contentHead) uint64 {
 func (s *sweep) referenced(key string, head contentHead) (referenced, covered bool) {
 	hash := s.hashOf(key, head)
 	i, ok := slices.BinarySearch(s.hashes, hash)
-	return !ok || s.found[i], s.from <= hash && hash <= s.to
+	return !ok || s.found[i]&isReferenced != 0, s.from <= hash && hash <= s.to
 }
 
 // findReferences reads all encrypted rows, unless there are no contents.
 func (s *sweep) findReferences(ctx context.Context) error {
-	lists, err := s.readHeads(ctx)
+	err := s.readHeads(ctx)
 	if err != nil || len(s.hashes) == 0 {
 		return err
 	}
@@ -68,17 +76,17 @@ func (s *sweep) findReferences(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return s.followLists(ctx, lists)
+	return s.followLists(ctx)
 }
 
-// readHeads collects the hashes, and covers fewer of them whenever they are too many. It returns the keys of the lists.
-func (s *sweep) readHeads(ctx context.Context) (lists []string, err error) {
+// readHeads collects the hashes, and covers fewer of them whenever they are too many.
+func (s *sweep) readHeads(ctx context.Context) error {
 	var ofLists []uint64
 	s.hashes = s.hashes[:0]
-	err = s.scan.eachHead(ctx, func(key string, head contentHead) error {
+	err := s.scan.eachHead(ctx, func(key string, head contentHead) error {
 		switch hash := s.hashOf(key, head); {
 		case head.list != 0:
-			lists, ofLists = append(lists, key), append(ofLists, hash)
+			ofLists = append(ofLists, hash)
 		case s.from <= hash && hash <= s.to:
 			if s.hashes = append(s.hashes, hash); len(s.hashes) > s.most {
 				slices.Sort(s.hashes)
@@ -90,38 +98,34 @@ func (s *sweep) readHeads(ctx context.Context) (lists []string, err error) {
 	})
 	s.hashes = append(s.hashes, ofLists...)
 	slices.Sort(s.hashes)
-	s.found = make([]bool, len(s.hashes))
-	return lists, err
+	s.found = make([]finding, len(s.hashes))
+	for _, hash := range ofLists {
+		at, _ := slices.BinarySearch(s.hashes, hash)
+		s.found[at] = isUnread
+	}
+	return err
 }
 
-// followLists adds the contents that referenced lists name, which may be lists too.
-func (s *sweep) followLists(ctx context.Context, lists []string) error {
-	for v := s.scan.v; ; {
-		var left []string
-		for _, key := range lists {
-			rec := v.peek(tableContents, key)
-			head, err := headOf(v, rec)
+// followLists adds the contents that referenced lists name, which may be lists too. Each change has a list, so their keys would not fit
+// into memory: it reads the heads again, at most once for each level of lists.
+func (s *sweep) followLists(ctx context.Context) (err error) {
+	const due = isReferenced | isUnread
+	for v := s.scan.v; err == nil && slices.Contains(s.found, due); {
+		err = s.scan.eachHead(ctx, func(key string, head contentHead) error {
+			at, ok := slices.BinarySearch(s.hashes, s.hashOf(key, head))
+			if head.list == 0 || !ok || s.found[at] != due {
+				return nil
+			}
+			value, err := readChunks(v, key, head, head.digest)
 			if err != nil {
 				return fmt.Errorf("content %s: %w", key, err)
 			}
-			if referenced, _ := s.referenced(key, head); !referenced {
-				left = append(left, key)
-				continue
-			}
-			value, err := readContent(v, rec, head.digest)
-			if err != nil {
-				return fmt.Errorf("content %s: %w", key, err)
-			}
+			s.found[at] = isReferenced
 			s.addReferences(value, contentDomain(key))
-			if err := s.scan.step(ctx); err != nil {
-				return err
-			}
-		}
-		if len(left) == len(lists) {
 			return nil
-		}
-		lists = left
+		})
 	}
+	return err
 }
 
 // addReferences records which contents of a domain the value of a row references.
@@ -132,7 +136,7 @@ func (s *sweep) addReferences(value []byte, domain string) {
 			run = 0
 		} else if run++; run >= digestLen {
 			if at, ok := slices.BinarySearch(s.hashes, ofDomain^maphash.Bytes(s.seed, value[i+1-digestLen:i+1])); ok {
-				s.found[at] = true
+				s.found[at] |= isReferenced
 			}
 		}
 	}

@@ -244,7 +244,7 @@ func (o original) copyTo(tx *state.Tx, h *model.HostRow) error {
 	}
 	change, order := *o.change, *o.order
 	change.Catalogs = slices.Clone(change.Catalogs)
-	change.Catalogs[0].Digest, err = state.PutContent(tx, h.OrgID, bytes.ReplaceAll(o.catalog, []byte(o.file), []byte(file)))
+	change.Catalogs[0].Digest, err = state.PutList(tx, h.OrgID, bytes.ReplaceAll(o.catalog, []byte(o.file), []byte(file)))
 	counter, _ := state.Edit[model.ChangeCounter](tx, h.ID)
 	change.ID, change.HostID, change.OrderNum, change.Order = model.NewID(), h.ID, counter.Next, model.NewID()
 	order.ID, order.HostID, order.AgentID, order.ChangeID = change.Order, h.ID, agentOf(h), change.ID

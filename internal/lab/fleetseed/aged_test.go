@@ -24,6 +24,9 @@ func TestCopiesHaveAsMuchHistoryAsPlannedHosts(t *testing.T) {
 		t.Fatal(err)
 	}
 	view := store.Store.View()
+	if got, err := state.CollectContents(t.Context(), store, view, time.Hour); err != nil || got.Marked >= 2*days {
+		t.Errorf("%d contents are not referenced: %v", got.Marked, err)
+	}
 	for _, h := range aged.hosts {
 		changes := state.List[model.Change](view, model.ChangesOf(h.ID))
 		if orders := state.Keys[model.Order](view, model.OrdersOf(h.ID)); len(changes) <= 2*days || len(orders) != len(changes) {
