@@ -1,18 +1,19 @@
 package inventory
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"iter"
-	"maps"
 	"path"
 	"slices"
 	"strings"
 	"time"
 	"unique"
 
-	jsonv2 "github.com/go-json-experiment/json"
+	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
@@ -24,18 +25,33 @@ type Packages []unique.Handle[installed]
 // installed is a package with its versions, which are separated by spaces: rpm installs several kernels under one name.
 type installed struct{ name, versions string }
 
-// UnmarshalJSON accepts an object of versions by name.
+// UnmarshalJSON accepts an object of versions by name, or null. It builds no map, since the first question about packages decodes those of all hosts.
 func (p *Packages) UnmarshalJSON(data []byte) error {
-	var all map[string]string
-	if err := jsonv2.Unmarshal(data, &all); err != nil {
-		return err
+	in := jsontext.NewDecoder(bytes.NewBuffer(data), jsontext.AllowDuplicateNames(true)) // validateValue has refused them
+	if begin, err := in.ReadToken(); begin.Kind() == 'n' {
+		*p = nil
+		return nil
+	} else if err != nil || begin.Kind() != '{' {
+		return cmp.Or(err, errors.New("the packages are no object"))
 	}
-	*p = make(Packages, 0, len(all))
-	for _, name := range slices.Sorted(maps.Keys(all)) {
-		if !isShortText(name) || !isShortText(all[name]) {
-			return fmt.Errorf("the package %.40q is too long or has control characters", name)
+	all := make([]installed, 0, len(data)/32)
+	for in.PeekKind() != '}' {
+		var texts [2]string
+		for i := range texts {
+			token, err := in.ReadToken()
+			if err != nil || token.Kind() != '"' {
+				return cmp.Or(err, fmt.Errorf("the version of the package %.40q is no text", texts[0]))
+			}
+			if texts[i] = token.String(); !isShortText(texts[i]) {
+				return fmt.Errorf("the package %.40q is too long or has control characters", texts[0])
+			}
 		}
-		*p = append(*p, unique.Make(installed{name, all[name]}))
+		all = append(all, installed{texts[0], texts[1]})
+	}
+	slices.SortFunc(all, func(a, b installed) int { return strings.Compare(a.name, b.name) })
+	*p = make(Packages, len(all))
+	for i, one := range all {
+		(*p)[i] = unique.Make(one)
 	}
 	return nil
 }
