@@ -153,6 +153,13 @@ func TestFleetSelectsByEffectiveSettings(t *testing.T) {
 		"setting.port:8443": "0", "setting.port:1": "1", "setting.port:2": "2", "setting.port:3": "3", "setting.port:4": "49", "setting.port:80": "5678",
 		"setting.port>900": "0", "setting.db.port:5432 app:db": "26", "hostgroup:g": "2",
 	})
+	f.Set(org, model.Setting{Key: "zone", Property: "zone"})
+	f.Do(func(tx *state.Tx) error {
+		machine, _ := state.Edit[model.InstanceRow](tx, f.host(8).ID)
+		machine.Properties = []model.Property{{Key: "zone", Value: "b"}}
+		return state.Put(tx, machine)
+	})
+	f.expect(map[string]string{"setting.zone:b": "8"}) // other hosts inherit the same setting
 	f.App(`{"format": 2, "name": "computed", "parameters": [{"key": "workers", "value": "${_facts.cpus}"}]}`)
 	f.Do(f.Install(host(0).ID, "computed"))
 	if s := f.selection("setting.workers:*cpus*"); len(s.Hosts) > 0 || len(s.Warnings) != 1 {

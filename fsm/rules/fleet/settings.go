@@ -33,7 +33,12 @@ func (q *query) settingValues(name string) (valuesFunc, error) {
 			return nil, fmt.Errorf("the setting %q is secret, so hosts cannot be selected by it", key)
 		}
 	}
+	inherited := map[*names][]string{} // the values of hosts without settings of their own
 	return func(h *Host, list []string) []string {
+		if values, ok := inherited[h.names]; ok && len(h.settings) == 0 {
+			return append(list, values...)
+		}
+		before, same := len(list), len(h.settings) == 0
 		for _, r := range resolvers {
 			if len(h.contexts) == 0 {
 				list = r.appendValues(list, h, &model.ContextRow{})
@@ -41,6 +46,10 @@ func (q *query) settingValues(name string) (valuesFunc, error) {
 			for _, context := range h.contexts {
 				list = r.appendValues(list, h, context)
 			}
+			same = same && !r.ofMachine
+		}
+		if same {
+			inherited[h.names] = slices.Clone(list[before:])
 		}
 		return list
 	}, nil
@@ -54,6 +63,7 @@ type resolver struct {
 	final     func(usage) bool
 	values    func(usage) []string
 	secret    func(schema string) bool
+	ofMachine bool // a setting has named a property, which differs between machines
 }
 
 // placement is an application on the hosts of a profile.
@@ -108,7 +118,7 @@ func (r *resolver) appendValues(list []string, h *Host, context *model.ContextRo
 	if active.row == nil || active.row.Kind() != model.SettingProperty {
 		return append(list, r.values(active)...)
 	}
-	if h.instance != nil && r.visible(active.row) {
+	if r.ofMachine = true; h.instance != nil && r.visible(active.row) {
 		if value, ok := h.instance.Property(active.row.Property); ok {
 			return append(list, value)
 		}
