@@ -16,6 +16,9 @@ func TestCommandsRunAsAccountsAndAreKilledAsGroups(t *testing.T) {
 	const sleeping = `cat /proc/[0-9]*/cmdline 2>/dev/null | tr '\0' ' ' | grep -o 'sleep 100[0-9]' || true`
 	r.expect(sleeping, "")
 
+	// As in the packaged unit. By default systemd signals the command too, which may then end before the agent knows why.
+	r.write("/etc/systemd/system/muster-agent.service.d/kill.conf", "[Service]\nKillMode=mixed\n")
+	r.sh("systemctl daemon-reload")
 	r.muster("run", host, "--", "sh", "-c", "sleep 1003 &")
 	r.contains(r.musterFails("run", host, "--", "sh", "-c", "echo >>/root/restarts; systemctl restart muster-agent"), "interrupted")
 	r.expect(sleeping, "sleep 1003")
