@@ -34,7 +34,7 @@ const (
 
 // RepairAdvice says how to repair a node with a damaged directory.
 const RepairAdvice = "empty the directory cluster below this node's --data, and let it join again with --join and --token-file " +
-	"(without them it creates a second cluster); a node that was alone needs `muster cluster snapshot restore`"
+	"(without them it creates a second cluster); if the node was alone, keep that directory, which has the keys, and restore a snapshot into a new node"
 
 // ErrDamaged means that data on this node's disk was changed or lost.
 var ErrDamaged = errors.New("the raft log on disk is damaged: " + RepairAdvice)
