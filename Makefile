@@ -73,14 +73,14 @@ test-lab: setup build ## the tests with guests, libvirt, RabbitMQ and browsers, 
 
 .PHONY: test-faults
 test-faults: setup build ## make each distinct system call fail also in collections with slow tools (root; 8 minutes)
-	@MUSTER_ALL_FAULTS=1 scripts/gotest -only lab -timeout 12h ./agent/resource/... ./agent/plugin ./internal/lab/managers
+	@MUSTER_ALL_FAULTS=1 scripts/gotest -only lab -timeout 12h ./agent/resource/... ./agent/plugin ./test/managers
 
 .PHONY: test-kubernetes
 test-kubernetes: build ## the Helm chart in a real Kubernetes of one machine, which it installs (root on Debian, and micromamba; 10 minutes)
 	@scripts/setup-lab containerd runc containernetworking-plugins tini nftables iproute2 openssl gcc libc6-dev rabbitmq-server
 	@scripts/setup-lab --conda helm kubernetes-helm=4.2.0
 	@scripts/setup-lab --conda kubernetes kubernetes-server=1.34.3 kubernetes-node=1.34.3 kubernetes-client=1.34.3 etcd=3.4.16 coredns=1.8.4
-	@MUSTER_TEST_KUBERNETES=1 go test -tags lab,nomsgpack -v -count 1 -timeout 60m -run '^TestKubernetes$$' ./internal/lab/deploy
+	@MUSTER_TEST_KUBERNETES=1 go test -tags lab,nomsgpack -v -count 1 -timeout 60m -run '^TestKubernetes$$' ./test/deploy
 
 # Password hashes share no memory between callers, and take ten times as long if they are instrumented.
 race: build ## the short tests of the concurrent packages, under the race detector
@@ -102,42 +102,42 @@ torture: setup build ## faults in clusters for LONG (10m) each, then the tests t
 	@MUSTER_HISTORIES=$(LONG) scripts/gotest -timeout 60m -tags load,nomsgpack -parallel 1 -run 'Linearizable|Checker' ./cluster
 	@MUSTER_EDIT_SEEDS=1-1000 scripts/gotest -timeout 60m -run RandomEdits ./agent
 	@MUSTER_ROLLOUTS=$(LONG) scripts/gotest -timeout 60m -run RandomSequences ./fsm/rules/rollout
-	@MUSTER_LARGE_HOST=1 scripts/gotest -timeout 60m -tags lab,nomsgpack -run ThousandsOfResources ./internal/lab/machine
-	@MUSTER_ROLLING_UPGRADE=1 scripts/gotest -timeout 60m -tags lab,nomsgpack -run RollingUpgrade ./internal/lab/machine
-	@MUSTER_TORTURE=$(LONG) scripts/gotest -only load -timeout 60m ./internal/lab/torture
+	@MUSTER_LARGE_HOST=1 scripts/gotest -timeout 60m -tags lab,nomsgpack -run ThousandsOfResources ./test/machine
+	@MUSTER_ROLLING_UPGRADE=1 scripts/gotest -timeout 60m -tags lab,nomsgpack -run RollingUpgrade ./test/machine
+	@MUSTER_TORTURE=$(LONG) scripts/gotest -only load -timeout 60m ./test/torture
 	@MUSTER_BUSY=$(LONG) scripts/gotest -only torture -p 1 -parallel 1 -timeout 60m ./...
 
 bench: build ## what Muster promises about speed, against etcd and bare Raft (12 minutes, on a machine that does nothing else); ONLY=SECTION runs a part
 	@scripts/setup-lab etcd-server
-	@mkdir -p bench .cache && go build -o .cache/bench ./internal/lab/bench
+	@mkdir -p bench .cache && go build -o .cache/bench ./test/bench
 	@exec .cache/bench -bin bin $(if $(ONLY),-only $(ONLY))
 
 .PHONY: bench-fleet
 bench-fleet: build ## lists of 10,000 hosts, and a command to 1,000 agents (3 minutes, on a machine that does nothing else)
-	@mkdir -p bench .cache && go build -o .cache/bench ./internal/lab/bench
+	@mkdir -p bench .cache && go build -o .cache/bench ./test/bench
 	@exec .cache/bench -bin bin -only fleet -out bench/fleet.json
 
 .PHONY: bench-scale
 SCALE := files,organizations,history,large,agents
 bench-scale: build ## hosts with 90 days of history, 2,000 organizations, 10,000 agents (over an hour, about 30 GB of disk); ONLY=SECTION runs a part, KEEP=1 keeps the nodes' data
-	@mkdir -p bench .cache && go build -o .cache/bench ./internal/lab/bench
+	@mkdir -p bench .cache && go build -o .cache/bench ./test/bench
 	@exec .cache/bench -bin bin -only $(or $(ONLY),$(SCALE)) $(if $(KEEP),-keep) -out bench/scale.json
 
 bench-agent: build ## the agent against Puppet, CFEngine and Ansible, which it installs as root (8 minutes, on a machine that does nothing else)
 	@scripts/setup-bench-agent
-	@mkdir -p bench .cache && go build -o .cache/bench ./internal/lab/bench
+	@mkdir -p bench .cache && go build -o .cache/bench ./test/bench
 	@exec .cache/bench -bin bin -only converge -out bench/agent.json
-	@MUSTER_TEST_BIN=$$PWD/bin go test -tags lab,nomsgpack -v -run '^$$' -bench AgainstAnsible -benchtime 1x -timeout 30m ./internal/lab/bench
+	@MUSTER_TEST_BIN=$$PWD/bin go test -tags lab,nomsgpack -v -run '^$$' -bench AgainstAnsible -benchtime 1x -timeout 30m ./test/bench
 
 .PHONY: bench-web web-pictures
 bench-web: build ## the budgets of the web interface with 10,000 hosts, in Chromium (3 minutes); AGED=DIR uses the kept hosts of bench-scale ONLY=large
-	@MUSTER_TEST_AGED=$(AGED) go test -tags lab,nomsgpack -v -run '^$$' -bench Budgets -benchtime 1x ./internal/lab/web
+	@MUSTER_TEST_AGED=$(AGED) go test -tags lab,nomsgpack -v -run '^$$' -bench Budgets -benchtime 1x ./test/web
 
 web-pictures: build ## the pictures of docs/how-to/web.md; needs Chromium and pngquant
 	@scripts/web-pictures
 
 demo: build ## the main job on this machine, without root: three nodes, two agents (KEEP=1 leaves them running)
-	@mkdir -p .cache && go build -o .cache/demo ./internal/lab/demo
+	@mkdir -p .cache && go build -o .cache/demo ./test/demo
 	@exec .cache/demo -bin bin $(if $(KEEP),-keep)
 
 .PHONY: ui-vendor ui-check ui-format
@@ -154,7 +154,7 @@ ui-vendor: ## rebuild the libraries of the web interface with npm, after changin
 	$(UI_TOOLS) node vendor.mjs
 
 demo-provision: build ## create, install, stop, start and destroy a machine on a private libvirt (root; DRIVER=qemu or pxe in place of LXC)
-	@mkdir -p .cache && go build -o .cache/demoprovision ./internal/lab/demoprovision
+	@mkdir -p .cache && go build -o .cache/demoprovision ./test/demoprovision
 	@exec .cache/demoprovision $(if $(DRIVER),-driver $(DRIVER))
 
 clean: ## remove what the other targets made

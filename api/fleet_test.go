@@ -11,7 +11,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/inventory"
 	"github.com/muster-hq/muster/fsm/state"
-	"github.com/muster-hq/muster/internal/lab/fleetseed"
+	"github.com/muster-hq/muster/test/fleetseed"
 )
 
 const inProd, inStaging = inAcme + "/environments/prod", inAcme + "/environments/staging"

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/muster-hq/muster/internal/lab/pages"
+	"github.com/muster-hq/muster/test/pages"
 )
 
 // Lab tests start both the files and what the pages print.

@@ -52,7 +52,7 @@ func TestWhatWasSeenNamesTestsThatExist(t *testing.T) {
 		}
 	}
 	missing := name.FindAllString(text, -1)
-	for _, dir := range []string{".", "../internal/lab", "../cmd"} {
+	for _, dir := range []string{".", "../test", "../cmd"} {
 		inSources(t, dir, func(_, source string) {
 			missing = slices.DeleteFunc(missing, func(test string) bool { return strings.Contains(source, "\nfunc "+test+"(") })
 		})

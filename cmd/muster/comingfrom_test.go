@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/muster-hq/muster/internal/lab/pages"
+	"github.com/muster-hq/muster/test/pages"
 )
 
 // The applications of these pages expand to what is shown. TestDocumentationIsChecked validates their sites.

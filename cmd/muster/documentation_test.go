@@ -20,8 +20,8 @@ import (
 	"github.com/muster-hq/muster/api/auth"
 	"github.com/muster-hq/muster/api/client/folder"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/internal/lab/pages"
 	"github.com/muster-hq/muster/internal/poll"
+	"github.com/muster-hq/muster/test/pages"
 )
 
 // repository is the path of the repository's root.
@@ -59,7 +59,7 @@ func TestDocumentationIsChecked(t *testing.T) {
 			if err := validateDocument(filepath.Join(sites, b.Page), b.Text); err != nil {
 				t.Errorf("%s is neither marked as %s nor a valid site or application: %v", b, serverFile, err)
 			}
-		case "ini", "haproxy": // internal/lab/e2e TestPrintedConfigurationsStart, which needs to know each file
+		case "ini", "haproxy": // test/e2e TestPrintedConfigurationsStart, which needs to know each file
 			if b.File == "" {
 				t.Errorf("%s: the first line does not name the file, like # /etc/muster/server.yaml", b)
 			}

@@ -241,7 +241,7 @@ func goldenDefinitions() []golden {
 	return out
 }
 
-// goldenRuns returns commands for pipelines and for runs. internal/lab/e2e controls runs whose hosts can be made to wait.
+// goldenRuns returns commands for pipelines and for runs. test/e2e controls runs whose hosts can be made to wait.
 func goldenRuns() []golden {
 	const stages, steps = `organizations|pipelines|stages|`, `organizations|pipelines|stages|steps|`
 	noChildren := func(words ...string) golden { // section 5: the client fails to print the stages or steps

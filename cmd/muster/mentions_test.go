@@ -80,7 +80,7 @@ func TestMentionedCommandsExist(t *testing.T) {
 		if err != nil || name != "." && e.IsDir() && (e.Name() == ".git" || e.Name() == "node_modules") {
 			return cmp.Or(err, fs.SkipDir)
 		}
-		isTest := strings.HasSuffix(name, "_test.go") && !strings.HasPrefix(name, "internal/lab/") // these run their commands
+		isTest := strings.HasSuffix(name, "_test.go") && !strings.HasPrefix(name, "test/") // these run their commands
 		if !slices.Contains([]string{".go", ".js", ".md", ".sh", ".txt"}, filepath.Ext(name)) || isTest || name == "CHANGELOG.md" {
 			return nil
 		}

@@ -10,9 +10,9 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/drivers/libvirt"
-	"github.com/muster-hq/muster/internal/lab/pages"
 	"github.com/muster-hq/muster/internal/poll"
 	"github.com/muster-hq/muster/internal/testenv"
+	"github.com/muster-hq/muster/test/pages"
 )
 
 // step is a block of commands in the tutorial, with lines that they must print.

@@ -25,7 +25,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 )
 
-// Tests with a real libvirtd are in internal/lab/provisioning.
+// Tests with a real libvirtd are in test/provisioning.
 
 func callWith(key, value string) drivers.Call {
 	return drivers.Call{Settings: settings{key: json.RawMessage(strconv.Quote(value))}}

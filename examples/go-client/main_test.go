@@ -7,9 +7,9 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/internal/lab/site"
 	"github.com/muster-hq/muster/internal/poll"
 	"github.com/muster-hq/muster/internal/testenv"
+	"github.com/muster-hq/muster/test/site"
 )
 
 func check(t *testing.T, err error) {

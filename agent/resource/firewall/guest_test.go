@@ -15,7 +15,7 @@ import (
 
 	"github.com/muster-hq/muster/agent/resource/resourcetest"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/lab/guest"
+	"github.com/muster-hq/muster/test/guest"
 )
 
 func sh(t *testing.T, script string) string {

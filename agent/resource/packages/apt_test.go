@@ -15,8 +15,8 @@ import (
 	"github.com/muster-hq/muster/agent/resource/packages"
 	"github.com/muster-hq/muster/agent/resource/resourcetest"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/lab/guest"
 	"github.com/muster-hq/muster/internal/poll"
+	"github.com/muster-hq/muster/test/guest"
 )
 
 func TestApt(t *testing.T) {

@@ -18,8 +18,8 @@ import (
 	"github.com/muster-hq/muster/agent/resource/resourcetest"
 	"github.com/muster-hq/muster/agent/resource/services"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/lab/guest"
 	"github.com/muster-hq/muster/internal/poll"
+	"github.com/muster-hq/muster/test/guest"
 )
 
 const demo = `[Service]

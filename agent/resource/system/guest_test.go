@@ -17,8 +17,8 @@ import (
 	"github.com/muster-hq/muster/agent/resource/services"
 	"github.com/muster-hq/muster/agent/resource/textfile"
 	"github.com/muster-hq/muster/agent/sys"
-	"github.com/muster-hq/muster/internal/lab/guest"
 	"github.com/muster-hq/muster/internal/poll"
+	"github.com/muster-hq/muster/test/guest"
 )
 
 type host = resourcetest.Host

@@ -14,8 +14,8 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/fsm/state/statetest"
-	"github.com/muster-hq/muster/internal/lab/fleetseed"
 	"github.com/muster-hq/muster/internal/poll"
+	"github.com/muster-hq/muster/test/fleetseed"
 )
 
 const orgID = "ACME"

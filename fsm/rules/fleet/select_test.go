@@ -12,7 +12,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
-	"github.com/muster-hq/muster/internal/lab/fleetseed"
+	"github.com/muster-hq/muster/test/fleetseed"
 )
 
 // seededFleet is a world with the hosts of fleetseed. Tests name the hosts by their numbers.

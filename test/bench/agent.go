@@ -1,0 +1,219 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"os"
+	"path"
+	"path/filepath"
+	"time"
+
+	"github.com/muster-hq/muster/api/archive"
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/poll"
+	"github.com/muster-hq/muster/test/site"
+)
+
+// The limits are those of docs/explanation/design.md, section 7.
+const (
+	binaryBudget = 15.0 // MB
+	memoryBudget = 25.0 // MB, resident
+)
+
+const (
+	megabyte = 1e6
+	limit    = 60 * time.Second
+	samples  = 5 // number of memory samples during the idle time; the median counts
+)
+
+const (
+	rowAgentSize   = "agent program, MB"
+	rowAgentMemory = "agent idle with 200 watched files, resident MB"
+	rowAgentTime   = "agent idle with 200 watched files, % of a core"
+)
+
+// agentSection measures how much memory and processor time an agent uses.
+func agentSection() section {
+	return section{name: "agent", baseline: "-", run: runAgent, rows: []expectedRow{
+		{rowAgentSize, AtMost(binaryBudget)}, {rowAgentMemory, AtMost(memoryBudget)}, {rowAgentTime, None()},
+	}}
+}
+
+func runAgent(ctx context.Context, r *run) (err error) {
+	info, err := os.Stat(filepath.Join(r.bin, "muster-agent"))
+	if err != nil {
+		return fmt.Errorf("the built agent: %w", err)
+	}
+	s, err := site.Start(ctx, site.Config{Bin: r.bin, Dir: filepath.Join(r.dir, "site"), Nodes: 1})
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, s.Stop()) }()
+	h, err := startHost(ctx, r, s, "idle", 200, 1)
+	if err != nil {
+		return err
+	}
+	memory, processor, err := h.measureIdle(ctx, pick(r, 30*time.Second, time.Second))
+	if err != nil {
+		return err
+	}
+	r.add(Against(rowAgentSize, float64(info.Size())/megabyte, AtMost(binaryBudget)))
+	r.add(Against(rowAgentMemory, memory, AtMost(memoryBudget)))
+	r.add(Against(rowAgentTime, processor, None()))
+	return nil
+}
+
+// managedHost is a host whose agent keeps a set of files.
+type managedHost struct {
+	client       *client.Client
+	params       map[string]string
+	agent        *site.Agent
+	files        fileSet
+	installation time.Duration
+}
+
+// maxCreated is the number of files up to which the agent creates them. More exist already, since each waits for the disk.
+const maxCreated = 1000
+
+// startHost starts an agent in a new organization and installs count files, which are divided among applications.
+func startHost(ctx context.Context, r *run, s *site.Site, name string, count, applications int) (h *managedHost, err error) {
+	s.Org = name
+	h = &managedHost{params: s.Params("host", name)}
+	if h.client, err = s.Client(0); err != nil {
+		return nil, err
+	}
+	if h.files, err = newFileSet(filepath.Join(r.dir, name), count); err != nil {
+		return nil, err
+	}
+	if count > maxCreated {
+		if err := h.files.write(); err != nil {
+			return nil, err
+		}
+	}
+	r.log("uploading %d files", count)
+	if err := h.upload(ctx, s, applications); err != nil {
+		return nil, fmt.Errorf("upload: %w", err)
+	}
+	token, err := s.EnrolToken(ctx, 1)
+	if err != nil {
+		return nil, err
+	}
+	if h.agent, err = s.StartAgent(site.AgentConfig{Host: name, TokenFile: token}); err != nil {
+		return nil, err
+	}
+	err = poll.Wait(ctx, "the agent to be READY", limit, func(ctx context.Context) (bool, error) {
+		var host model.Host
+		err := h.client.Call(ctx, client.Op{Name: "hosts.show", Params: h.params}, &host)
+		return host.State == model.HostReady, err
+	})
+	r.log("installing %d files", count)
+	began := time.Now()
+	for i := 0; i < applications && err == nil; i++ {
+		err = h.change(ctx, "host.applications.create", map[string]string{"application": fmt.Sprint(name, i)})
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%w\n%s", err, h.agent.Tail())
+	}
+	h.installation = time.Since(began)
+	_, err = h.files.verify()
+	return h, err
+}
+
+// upload imports the site's organization, with its environment and the applications.
+func (h *managedHost) upload(ctx context.Context, s *site.Site, applications int) error {
+	var packed bytes.Buffer
+	w, err := archive.NewWriter(&packed, archive.Manifest{Organization: s.Org}, time.Now())
+	if err != nil {
+		return err
+	}
+	err = w.JSON(archive.Definition, map[string]string{"name": s.Org})
+	for a := range applications {
+		name, from, to := fmt.Sprint(s.Org, a), a*h.files.count/applications, (a+1)*h.files.count/applications
+		err = errors.Join(err, w.JSON(path.Join("applications", name, archive.Definition), h.files.application(name, from, to)))
+		for i := from; i < to && err == nil; i++ {
+			err = w.File(path.Join("applications", name, archive.FilesFolder, fileName(i)), []byte(content(i)))
+		}
+	}
+	err = errors.Join(err, w.JSON(path.Join("environments", s.Env, archive.Definition), map[string]string{"name": s.Env}), w.Close())
+	if err == nil {
+		_, err = h.client.ImportOrganization(ctx, &packed, int64(packed.Len()), client.WithName(s.Org))
+	}
+	return err
+}
+
+// change sends a request that causes one change, and waits until its success is recorded.
+func (h *managedHost) change(ctx context.Context, operation string, body any) error {
+	c, rollout := h.client.TrackRollout()
+	if err := c.Call(ctx, client.Op{Name: operation, Params: h.params, Body: body, Query: url.Values{"wait": {limit.String()}}}, nil); err != nil {
+		return err
+	}
+	progress, err := rollout.Wait(ctx, time.Second, nil)
+	if err == nil && (progress.Processed != 1 || progress.Failed > 0) {
+		err = fmt.Errorf("%s: %+v", operation, progress)
+	}
+	return err
+}
+
+// tool returns the tool that applies the host again by a request.
+func (h *managedHost) tool() *tool {
+	return &tool{name: h.agent.Host, files: h.files, every: 1, times: map[int][]float64{}, apply: func(ctx context.Context) error {
+		return h.change(ctx, "host.compliance.rebuild", nil)
+	}}
+}
+
+// measureIdle measures the agent once its first checks are over. It then checks that the agent watches the files.
+func (h *managedHost) measureIdle(ctx context.Context, idle time.Duration) (memory, processor float64, err error) {
+	if err := sleep(ctx, idle/3); err != nil {
+		return 0, 0, err
+	}
+	memory, processor, err = measure(ctx, h.agent.Pid(), idle)
+	if err := errors.Join(err, h.files.damage(1)); err != nil {
+		return 0, 0, err
+	}
+	return memory, processor, poll.Wait(ctx, "the compliance error of a changed file", limit, func(ctx context.Context) (bool, error) {
+		es, err := client.List[model.ComplianceError](ctx, h.client, client.Op{Name: "host.compliance.list", Params: h.params})
+		return len(es) == 1 && es[0].Name == fileName(0), err
+	})
+}
+
+// sleep waits for d or the end of ctx.
+func sleep(ctx context.Context, d time.Duration) error {
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-timer.C:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// measure observes an idle process for a time. It returns the resident memory in MB and the processor time in
+// percent of a core.
+func measure(ctx context.Context, pid int, idle time.Duration) (memory, processor float64, err error) {
+	before, err := processorTime(pid)
+	if err != nil {
+		return 0, 0, err
+	}
+	began := time.Now()
+	var seen []float64
+	for range samples {
+		if err := sleep(ctx, idle/samples); err != nil {
+			return 0, 0, err
+		}
+		m, err := resident(pid)
+		if err != nil {
+			return 0, 0, err
+		}
+		seen = append(seen, m)
+	}
+	after, err := processorTime(pid)
+	if err != nil {
+		return 0, 0, err
+	}
+	return Median(seen), 100 * (after - before).Seconds() / time.Since(began).Seconds(), nil
+}

@@ -1,0 +1,324 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/url"
+	"os"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/freeport"
+	"github.com/muster-hq/muster/test/site"
+)
+
+const (
+	rowAgentsConnected = "agents connected to three nodes"
+	rowAgentsIdle      = "idle leader, % of a core for each 1,000 agents"
+	rowAgentsRestart   = "all nodes are killed and started: until all agents are back, s"
+	rowAgentsSetting   = "then a setting: agents that did not get it exactly once"
+	rowAgentsDropped   = "a node dies and the others are starved: connections that these lose"
+	rowAgentsReturn    = "the same: until all agents are back, s"
+	rowAgentsMemory    = "heap and stacks of a node for each connection, KB"
+)
+
+const (
+	agentsPerGroup = 2500 // each has three open files
+	agentsPerBatch = 125  // enrol with one token
+	// enrolFor is the time after which no more agents enrol, so that a slow machine still has results.
+	enrolFor = 150 * time.Second
+	// stepLimit bounds each wait.
+	stepLimit = 150 * time.Second
+	returnBar = 120 // seconds
+)
+
+// agentsSection measures three nodes with many connected agents, which run in child processes.
+func agentsSection() section {
+	return section{name: "agents", onRequest: true, baseline: "wanted", run: runAgents, rows: []expectedRow{
+		{rowAgentsConnected, AtLeast(1)}, {rowAgentsIdle, None()}, {rowAgentsRestart, AtMost(returnBar)}, {rowAgentsSetting, AtMost(0)},
+		{rowAgentsDropped, AtMost(0)}, {rowAgentsReturn, AtMost(returnBar)}, {rowAgentsMemory, None()},
+	}}
+}
+
+// crowd is a site with many agents.
+type crowd struct {
+	*run
+	site     *site.Site
+	admin    *client.Client
+	profiles []int // port of --pprof, for each node
+	groups   []*child
+	enrolled int
+}
+
+func runAgents(ctx context.Context, r *run) (err error) {
+	c := &crowd{run: r}
+	if c.profiles, err = freeport.Take("127.0.0.1", 3); err != nil {
+		return err
+	}
+	// Real agents do not share a disk. Without a directory in memory, they do here.
+	states, err := os.MkdirTemp("/dev/shm", "muster-bench-")
+	if err != nil {
+		states = r.dir
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(states)) }()
+	c.site, err = site.Start(ctx, site.Config{Bin: r.bin, Dir: r.dir, Place: func(i int) site.Place {
+		return site.Place{Prefix: []string{"env", fmt.Sprint("MUSTER_PPROF=127.0.0.1:", c.profiles[i])}}
+	}})
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, c.killAgents(), c.site.Stop()) }()
+	if err := c.setUp(ctx, states, pick(r, r.agents, 60)); err != nil {
+		return err
+	}
+	var errs []error
+	for _, step := range []func(context.Context) error{c.measureIdle, c.measureRestart, c.measureSetting, c.measureOverload, c.measureMemory} {
+		if err := step(ctx); err != nil { // the other steps may still have results
+			r.log("failed: %v", err)
+			errs = append(errs, err)
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// result adds a row, and logs it in case the run does not end.
+func (c *crowd) result(row Row, note string, args ...any) {
+	row.Note = fmt.Sprintf(note, args...)
+	c.log("RESULT %s: %.5g (%s)", row.Name, row.Value, row.Note)
+	c.add(row)
+}
+
+// setUp enrols agents whose hosts have an application with a file and a service.
+func (c *crowd) setUp(ctx context.Context, states string, wanted int) error {
+	password, err := os.ReadFile(c.site.AdminPasswordFile())
+	if err != nil {
+		return err
+	}
+	// A busy cluster may elect another leader.
+	c.admin, err = client.New(client.Config{URL: c.site.Nodes[0].API(), User: "admin", Password: strings.TrimSpace(string(password)), RetryFor: time.Minute})
+	if err != nil {
+		return err
+	}
+	for _, op := range []client.Op{
+		{Name: "organizations.create", Body: map[string]string{"name": fleetOrg}},
+		{Name: "environments.create", Params: in(), Body: map[string]string{"name": fleetEnv}},
+		{Name: "applications.create", Params: in(), Body: json.RawMessage(fleetApplication)},
+	} {
+		if err := c.admin.Call(ctx, op, nil); err != nil {
+			return err
+		}
+	}
+	if err := addFileAndHandler(ctx, c.admin); err != nil {
+		return err
+	}
+	args := groupArgs{Dir: states}
+	for _, n := range c.site.Nodes {
+		args.URLs = append(args.URLs, n.BusURL())
+	}
+	for i := 0; i < wanted; i += agentsPerGroup {
+		group, err := spawn(ctx, "agents", fmt.Sprint("agents from ", i), args)
+		if err != nil {
+			return err
+		}
+		c.groups = append(c.groups, group)
+	}
+	began := time.Now()
+	if err := c.enrol(ctx, wanted); err != nil {
+		return fmt.Errorf("enrol the agents: %w", err)
+	}
+	if _, err := c.waitUntil(ctx, "all agents are connected and idle", c.idle); err != nil {
+		c.log("the nodes are not idle, so the next result is too high: %v", err)
+	}
+	c.result(Compare(rowAgentsConnected, []float64{float64(c.enrolled)}, []float64{float64(wanted)}, AtLeast(1)), "set up in %.0f s", time.Since(began).Seconds())
+	return ctx.Err()
+}
+
+// enrol enrols agents in all groups until there are as many as wanted, or enrolFor has passed.
+func (c *crowd) enrol(ctx context.Context, wanted int) error {
+	ctx, cancel := context.WithTimeout(ctx, enrolFor+stepLimit)
+	defer cancel()
+	var enrolled atomic.Int64
+	var all errgroup.Group
+	began := time.Now()
+	for i, group := range c.groups {
+		end := min((i+1)*agentsPerGroup, wanted)
+		all.Go(func() error {
+			for first := i * agentsPerGroup; first < end && time.Since(began) < enrolFor; first += agentsPerBatch {
+				var token spec.EnrolToken
+				count := min(agentsPerBatch, end-first)
+				body := spec.EnrolTokenRequest{Uses: &count, Expires: "1h", Applications: []string{"web"}}
+				if err := c.admin.Call(ctx, client.Op{Name: "enroltokens.create", Params: in("env", fleetEnv), Body: body}, &token); err != nil {
+					return err
+				}
+				if err := group.call(ctx, "enrol", enrolArgs{token.Token, first, count}, nil); err != nil {
+					return err
+				}
+				if n := enrolled.Add(int64(count)); n%(4*agentsPerBatch) == 0 {
+					c.log("%4.0f s: %d of %d agents are enrolled", time.Since(began).Seconds(), n, wanted)
+				}
+			}
+			return nil
+		})
+	}
+	err := all.Wait()
+	c.enrolled = int(enrolled.Load())
+	return err
+}
+
+func (c *crowd) killAgents() (err error) {
+	for _, group := range c.groups {
+		err = errors.Join(err, group.kill())
+	}
+	return err
+}
+
+// ask sends "count" or "reset" to all groups.
+func (c *crowd) ask(ctx context.Context, what string) (agentCounts, error) {
+	all := agentCounts{Lost: map[string]int{}}
+	for _, group := range c.groups {
+		var counts agentCounts
+		if err := group.call(ctx, what, nil, &counts); err != nil {
+			return all, err
+		}
+		all.add(counts)
+	}
+	return all, nil
+}
+
+// waitUntil checks a condition every second, and logs the progress. An error of the condition means that it does not hold yet.
+func (c *crowd) waitUntil(ctx context.Context, what string, holds func(context.Context, agentCounts) error) (agentCounts, error) {
+	began, logged := time.Now(), time.Now()
+	for {
+		counts, err := c.ask(ctx, "count")
+		if err != nil {
+			return counts, err
+		}
+		if err = holds(ctx, counts); err == nil {
+			return counts, nil
+		}
+		if time.Since(began) > stepLimit {
+			return counts, fmt.Errorf("waited %s until %s: %w", stepLimit, what, err)
+		}
+		if time.Since(logged) > 5*time.Second {
+			logged = time.Now()
+			c.log("%4.0f s: waiting until %s: %v", time.Since(began).Seconds(), what, err)
+		}
+		if !pause(ctx, time.Second) {
+			return counts, context.Cause(ctx)
+		}
+	}
+}
+
+// back returns an error unless all agents are connected, and the cluster shows them as online.
+func (c *crowd) back(ctx context.Context, counts agentCounts) error {
+	if counts.Connected < c.enrolled {
+		return fmt.Errorf("%d of %d agents are connected, after %d attempts; lost connections: %v", counts.Connected, c.enrolled, counts.Dials, counts.Lost)
+	}
+	var list spec.HostList
+	err := c.admin.Call(ctx, client.Op{Name: "fleet.hosts.list", Params: in(), Query: url.Values{"q": {"agent:online"}}}, &list)
+	if err == nil && list.Total != c.enrolled {
+		return fmt.Errorf("%d of %d hosts are online", list.Total, c.enrolled)
+	}
+	return err
+}
+
+// idle is like back, and also returns an error while changes are open or not planned yet.
+func (c *crowd) idle(ctx context.Context, counts agentCounts) error {
+	if err := c.back(ctx, counts); err != nil {
+		return err
+	}
+	var quota model.QuotaUse
+	err := c.admin.Call(ctx, client.Op{Name: "quota.show", Params: in()}, &quota)
+	if open := quota.Used.ChangesInFlight; err == nil && open > 0 {
+		return fmt.Errorf("%d changes are open", open)
+	}
+	return err
+}
+
+// measureIdle measures the processor time of the nodes during whole intervals of heartbeats.
+func (c *crowd) measureIdle(ctx context.Context) error {
+	leader, err := c.site.Leader(ctx)
+	if err != nil {
+		return err
+	}
+	period := pick(c.run, 20*time.Second, time.Second)
+	c.log("measuring the idle nodes for %s", period)
+	measured := []*site.Node{c.site.Nodes[leader], c.site.Nodes[(leader+1)%len(c.site.Nodes)]}
+	var percent [2]float64
+	var all errgroup.Group
+	for i, n := range measured {
+		all.Go(func() error {
+			pause(ctx, period/4) // for what follows from earlier work
+			before, err := processorTime(n.Pid())
+			if err != nil || !pause(ctx, period) {
+				return errors.Join(err, ctx.Err())
+			}
+			after, err := processorTime(n.Pid())
+			percent[i] = 100 * (after - before).Seconds() / period.Seconds()
+			return err
+		})
+	}
+	if err := all.Wait(); err != nil {
+		return err
+	}
+	memory, err := resident(measured[0].Pid())
+	c.result(Against(rowAgentsIdle, percent[0]*1000/float64(c.enrolled), None()),
+		"in all: leader %.1f %% and %.0f MB resident, a follower %.1f %%", percent[0], memory, percent[1])
+	return err
+}
+
+func (c *crowd) measureRestart(ctx context.Context) error {
+	if _, err := c.ask(ctx, "reset"); err != nil {
+		return err
+	}
+	began := time.Now()
+	for _, n := range c.site.Nodes {
+		n.Kill()
+	}
+	for _, n := range c.site.Nodes {
+		if err := n.Start(); err != nil {
+			return err
+		}
+	}
+	counts, err := c.waitUntil(ctx, "all agents are back after the restart", func(ctx context.Context, counts agentCounts) error {
+		if counts.lost() < c.enrolled {
+			return fmt.Errorf("%d agents have noticed", counts.lost())
+		}
+		return c.back(ctx, counts)
+	})
+	if err == nil {
+		c.result(Against(rowAgentsRestart, time.Since(began).Seconds(), AtMost(returnBar)), "%d attempts to connect", counts.Dials)
+	}
+	return err
+}
+
+func (c *crowd) measureSetting(ctx context.Context) error {
+	if _, err := c.ask(ctx, "reset"); err != nil {
+		return err
+	}
+	began := time.Now()
+	write := client.Op{Name: "settings.create", Level: "environment", Params: in("env", fleetEnv), Body: map[string]any{"key": "port", "value": 8443}}
+	if err := c.admin.Call(ctx, write, nil); err != nil {
+		return err
+	}
+	_, failed := c.waitUntil(ctx, "the setting has reached all agents", func(ctx context.Context, counts agentCounts) error {
+		if reached := counts.Once + counts.More; reached < c.enrolled {
+			return fmt.Errorf("%d of %d have it", reached, c.enrolled)
+		}
+		return c.idle(ctx, counts)
+	})
+	counts, err := c.ask(ctx, "count") // now that no order is open
+	if err == nil {
+		c.result(Against(rowAgentsSetting, float64(c.enrolled-counts.Once), AtMost(0)),
+			"after %.0f s; %d got it more often; %d connections were lost", time.Since(began).Seconds(), counts.More, counts.lost())
+	}
+	return errors.Join(failed, err)
+}

@@ -1,0 +1,110 @@
+//go:build lab
+
+package main
+
+import (
+	"cmp"
+	"context"
+	"flag"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/muster-hq/muster/internal/poll"
+	"github.com/muster-hq/muster/internal/testenv"
+	"github.com/muster-hq/muster/test/guest"
+	"github.com/muster-hq/muster/test/site"
+)
+
+var guestCount = flag.Int("guests", 20, "number of guests for the comparison with Ansible")
+
+// commandLab is a node, and guests that have both an agent and sshd.
+type commandLab struct {
+	b        *testing.B
+	bin, dir string
+	net      *guest.Network
+	site     *site.Site
+}
+
+// run runs a program beside the node, and returns its output and its time in milliseconds.
+func (l *commandLab) run(argv ...string) (string, float64) {
+	l.b.Helper()
+	cmd := l.net.Command(argv...)
+	cmd.Env = []string{
+		"PATH=" + l.bin + ":" + os.Getenv("PATH"), "HOME=" + l.dir, "LC_ALL=C.UTF-8", "MUSTER_API=" + l.site.Nodes[0].API(),
+		"MUSTER_ORGANIZATION=" + l.site.Org, "XDG_CONFIG_HOME=" + l.dir,
+		"ANSIBLE_PIPELINING=true", "ANSIBLE_HOST_KEY_CHECKING=false", "ANSIBLE_SSH_CONTROL_PATH_DIR=" + l.dir, "ANSIBLE_HOME=" + l.dir,
+		"ANSIBLE_SSH_ARGS=-o ControlMaster=auto -o ControlPersist=60s -o UserKnownHostsFile=/dev/null",
+	}
+	began := time.Now()
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		l.b.Fatalf("%q: %v\n%s", argv, err, out)
+	}
+	return string(out), time.Since(began).Seconds() * 1000
+}
+
+func (l *commandLab) must(err error) {
+	l.b.Helper()
+	if err != nil {
+		l.b.Fatal(err)
+	}
+}
+
+// addGuest boots a guest, starts its agent, and returns its address.
+func (l *commandLab) addGuest(name, token string) string {
+	g := guest.Boot(l.b, guest.Options{Network: l.net, Hostname: name, Packages: []string{"openssh-server", "python3"}})
+	g.MustRun(l.b, "mkdir", "-p", "/root/.ssh")
+	g.Put(l.b, filepath.Join(l.dir, "key.pub"), "/root/.ssh/authorized_keys", 0o600)
+	g.Put(l.b, filepath.Join(l.bin, "muster-agent"), "/usr/bin/muster-agent", 0o755)
+	g.Put(l.b, token, "/etc/muster-token", 0o600)
+	g.MustRun(l.b, "systemctl", "start", "ssh")
+	g.MustRun(l.b, "systemd-run", "--unit", "muster-agent", "muster-agent", "run", "--token-file", "/etc/muster-token", "--bus", l.site.Nodes[0].BusURL())
+	return g.Address
+}
+
+// BenchmarkCommandAgainstAnsible times both command lines from their start to their end, in turns, after a round that warms up.
+func BenchmarkCommandAgainstAnsible(b *testing.B) {
+	guest.Require(b)
+	l := &commandLab{b: b, bin: testenv.Programs(b), dir: b.TempDir(), net: guest.NewNetwork(b)}
+	var err error
+	l.site, err = site.Start(b.Context(), site.Config{
+		Bin: l.bin, Dir: b.TempDir(), Nodes: 1, Host: l.net.Address, Prefix: []string{"ip", "netns", "exec", l.net.Name},
+		Dial: func(_ context.Context, _, address string) (net.Conn, error) { return l.net.Dial(address) },
+	})
+	l.must(err)
+	b.Cleanup(func() { _ = l.site.Stop() })
+	l.run("muster", "login", "--user", "admin", "--password-file", l.site.AdminPasswordFile())
+	l.run("muster", "organization", "create", l.site.Org)
+	l.run("muster", "environment", "create", l.site.Env)
+	l.run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", filepath.Join(l.dir, "key"))
+	token, err := l.site.EnrolToken(b.Context(), *guestCount)
+	l.must(err)
+	var addresses string
+	for i := range *guestCount {
+		addresses += l.addGuest(fmt.Sprintf("g%02d", i), token) + ","
+	}
+	l.must(poll.Wait(b.Context(), "the agents", 3*time.Minute, func(context.Context) (bool, error) {
+		out, _ := l.run("muster", "host", "list", "agent:online", "-o", "name")
+		return strings.Count(out, "production/") == *guestCount, nil
+	}))
+	var ours, theirs []float64
+	for range 6 {
+		out, took := l.run("muster", "run", "-q", "name:g*", "--", "uname")
+		other, tookOther := l.run("ansible", "all", "-i", addresses, "-u", "root", "--private-key", filepath.Join(l.dir, "key"),
+			"-f", strconv.Itoa(*guestCount), "-e", "ansible_python_interpreter=/usr/bin/python3", "-m", "command", "-a", "uname")
+		if !strings.Contains(out, fmt.Sprintf("%d of %[1]d hosts succeeded", *guestCount)) || !strings.Contains(out, "Linux") || strings.Count(other, "Linux") != *guestCount {
+			b.Fatalf("not all guests have run it:\n%s\n%s", out, other)
+		}
+		ours, theirs = append(ours, took), append(theirs, tookOther)
+	}
+	row := Compare(fmt.Sprintf("a command on %d guests, ms; times faster than ansible", *guestCount), ours[1:], theirs[1:], AtLeast(10))
+	row.Ratio = 1 / row.Ratio
+	row.Holds = row.Bar.holds(row.Ratio)
+	l.must(cmp.Or(Print(os.Stdout, "ansible", []Row{row}), Write("../../bench/ansible.json", []Row{row})))
+}

@@ -1,0 +1,139 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"time"
+
+	"github.com/muster-hq/muster/test/site"
+)
+
+// damagedFiles is the number of files that a repair has to write.
+const damagedFiles = 10
+
+// The names of the tools.
+const (
+	toolPuppet     = "puppet"
+	toolCFEngine   = "cfengine"
+	toolAlone      = "standalone"
+	toolAloneLarge = "standalone-large"
+	toolREST       = "rest"
+	toolRESTLarge  = "rest-large"
+)
+
+// comparison is a row that compares the times of two tools.
+type comparison struct {
+	expectedRow
+	tool, baseline string
+	damaged        int
+}
+
+// comparisons returns the rows about speed. A lower bound says how many times faster the tool has to be, an upper bound how many times slower it may be.
+func comparisons() (out []comparison) {
+	for i, work := range []string{"no change", "10 repaired"} {
+		add := func(name, tool, baseline string, bar Bar) {
+			out = append(out, comparison{expectedRow{work + ", " + name, bar}, tool, baseline, i * damagedFiles})
+		}
+		add("1,000 files, agent alone, ms; times faster than puppet apply", toolAlone, toolPuppet, AtLeast(50))
+		add("1,000 files, agent alone, ms; times faster than cf-agent", toolAlone, toolCFEngine, AtLeast(3))
+		add("1,000 files, REST to result, ms; times faster than cf-agent", toolREST, toolCFEngine, AtLeast(1))
+		add("10,000 files, REST to result, ms; times cf-agent with 1,000", toolRESTLarge, toolCFEngine, AtMost(10))
+		add("10,000 files, REST to result, ms; times the same with 1,000", toolRESTLarge, toolREST, AtMost(10))
+		add("10,000 files, agent alone, ms; times the same with 1,000", toolAloneLarge, toolAlone, AtMost(10))
+	}
+	return out
+}
+
+const (
+	rowWatchMemory = "agent idle with 1,000 watched files, resident MB"
+	rowWatchTime   = "agent idle with 1,000 watched files, % of a core"
+	rowInstall     = "first installation of 1,000 files, s"
+
+	watchMemoryBudget = 30  // MB
+	watchTimeBudget   = 0.1 // % of a core
+)
+
+// convergeSection compares the agent with Puppet and CFEngine.
+func convergeSection() section {
+	s := section{name: "converge", baseline: "compared with", run: runConverge, onRequest: true}
+	for _, c := range comparisons() {
+		s.rows = append(s.rows, c.expectedRow)
+	}
+	s.rows = append(s.rows, expectedRow{rowInstall, None()},
+		expectedRow{rowWatchMemory, AtMost(watchMemoryBudget)}, expectedRow{rowWatchTime, AtMost(watchTimeBudget)})
+	return s
+}
+
+func runConverge(ctx context.Context, r *run) (err error) {
+	count := pick(r, 1000, 20)
+	s, err := site.Start(ctx, site.Config{Bin: r.bin, Dir: filepath.Join(r.dir, "site"), Nodes: 1})
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, s.Stop()) }()
+	small, err := startHost(ctx, r, s, toolREST, count, 2)
+	if err != nil {
+		return err
+	}
+	large, err := startHost(ctx, r, s, toolRESTLarge, 10*count, 20)
+	if err != nil {
+		return err
+	}
+	r.add(Against(rowInstall, small.installation.Seconds(), None()))
+	puppet, err1 := commandTool(r, toolPuppet, count, describeForPuppet)
+	cfengine, err2 := commandTool(r, toolCFEngine, count, describeForCFEngine)
+	alone, err3 := commandTool(r, toolAlone, count, r.describeForAgent)
+	aloneLarge, err4 := commandTool(r, toolAloneLarge, 10*count, r.describeForAgent)
+	if err := errors.Join(err1, err2, err3, err4); err != nil {
+		return err
+	}
+	puppet.every = 3
+	if err := compareTools(ctx, r, []*tool{puppet, cfengine, alone, aloneLarge, small.tool(), large.tool()}); err != nil {
+		return err
+	}
+	r.log("idle agent")
+	memory, processor, err := small.measureIdle(ctx, pick(r, 20*time.Second, time.Second))
+	if err != nil {
+		return err
+	}
+	r.add(Against(rowWatchMemory, memory, AtMost(watchMemoryBudget)))
+	r.add(Against(rowWatchTime, processor, AtMost(watchTimeBudget)))
+	return nil
+}
+
+// compareTools lets the tools take turns, after one run of each that warms up.
+func compareTools(ctx context.Context, r *run, tools []*tool) error {
+	named := map[string]*tool{}
+	for _, t := range tools {
+		named[t.name] = t
+		if err := t.apply(ctx); err != nil {
+			return fmt.Errorf("%s: %w", t.name, err)
+		}
+	}
+	for round := range pick(r, 5, 1) {
+		r.log("round %d", round+1)
+		for _, t := range tools {
+			if round%t.every != 0 {
+				continue
+			}
+			for _, damaged := range []int{0, damagedFiles} {
+				took, err := t.files.timeRepair(damaged, func() error { return t.apply(ctx) })
+				if err != nil {
+					return fmt.Errorf("%s: %w", t.name, err)
+				}
+				t.times[damaged] = append(t.times[damaged], took)
+			}
+		}
+	}
+	for _, c := range comparisons() {
+		row := Compare(c.name, named[c.tool].times[c.damaged], named[c.baseline].times[c.damaged], c.bar)
+		if c.bar.kind == barAtLeast {
+			row.Ratio = 1 / row.Ratio
+			row.Holds = c.bar.holds(row.Ratio)
+		}
+		r.add(row)
+	}
+	return nil
+}

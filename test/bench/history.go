@@ -1,0 +1,340 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net/http"
+	"net/url"
+	"os"
+	"path/filepath"
+	"runtime/debug"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/fsm/state/disk"
+	"github.com/muster-hq/muster/internal/freeport"
+	"github.com/muster-hq/muster/internal/poll"
+	"github.com/muster-hq/muster/test/fleetseed"
+	"github.com/muster-hq/muster/test/site"
+)
+
+const (
+	rowHeap       = "live heap for each of 2,000 hosts on day 90, KB"
+	rowHeapGrowth = "the same, against day 30"
+	rowWritten    = "bytes written for each byte of log"
+	rowWorkload   = "processor time of 90 days of 100 hosts, against a store in memory, s"
+
+	rowLargeRestart = "restart with 10,000 hosts on day 90: processor time, s"
+	rowLargeRestore = "most resident memory during their restore, MiB"
+	rowLargeMemory  = "most resident memory during a restart, lists, a backup and the sweeps, MiB"
+	rowLargeDisk    = "data directory for each host, KB"
+
+	agedDays = 90
+	mebibyte = 1 << 20
+)
+
+// historySection measures what history costs.
+func historySection() section {
+	return section{name: "history", onRequest: true, baseline: "before", run: runHistory, rows: []expectedRow{
+		{rowHeap, AtMost(150)}, {rowHeapGrowth, AtMost(1.3)}, {rowWritten, AtMost(10)}, {rowWorkload, AtMost(1.3)},
+	}}
+}
+
+// largeSection measures one node with 10,000 aged hosts in one organization.
+func largeSection() section {
+	s := section{name: "large", onRequest: true, baseline: "-", run: runLarge, rows: []expectedRow{
+		{rowLargeRestore, AtMost(3072)}, {rowLargeRestart, AtMost(10)}, {rowLargeMemory, AtMost(3072)}, {rowLargeDisk, None()},
+	}}
+	for _, l := range agedListings() {
+		s.rows = append(s.rows, expectedRow{l.name, AtMost(pageBar)})
+	}
+	return s
+}
+
+// lone is a site of one node whose heap can be read.
+type lone struct {
+	*site.Site
+	node  *site.Node
+	admin *client.Client
+	pprof string
+}
+
+// withLone calls measure with a new node that makes no backups by itself.
+func (r *run) withLone(ctx context.Context, measure func(lone) error) (err error) {
+	ports, err := freeport.Take("127.0.0.1", 1)
+	if err != nil {
+		return err
+	}
+	l := lone{pprof: "127.0.0.1:" + strconv.Itoa(ports[0])}
+	if l.Site, err = site.Start(ctx, site.Config{Bin: r.bin, Dir: r.dir, Nodes: 1, Args: []string{"--pprof", l.pprof, "--snapshot-every", "0"}}); err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, l.Stop()) }()
+	l.node = l.Nodes[0]
+	if l.admin, err = l.Client(0); err != nil {
+		return err
+	}
+	if err := measure(l); err != nil {
+		return fmt.Errorf("%w\n%s", err, l.node.Tail())
+	}
+	return nil
+}
+
+// restart kills the node after a restore, starts it, and returns its processor time until it is ready. It first waits for the checkpoint
+// that follows the restore: without that, a start loads all rows again.
+func (l lone) restart(ctx context.Context) (time.Duration, error) {
+	err := poll.Wait(ctx, "a checkpoint", 10*time.Minute, func(context.Context) (bool, error) {
+		log, err := os.ReadFile(filepath.Join(l.node.Dir, "log"))
+		return bytes.LastIndex(log, []byte("took a snapshot")) > bytes.LastIndex(log, []byte("is being replaced")), err
+	})
+	if err != nil {
+		return 0, err
+	}
+	l.node.Kill()
+	if err := l.node.Start(); err != nil {
+		return 0, err
+	}
+	if err := l.WaitReady(ctx, 0); err != nil {
+		return 0, err
+	}
+	return processorTime(l.node.Pid())
+}
+
+// heap returns the bytes of the node's heap after a collection.
+func (l lone) heap(ctx context.Context) (size float64, err error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+l.pprof+"/debug/pprof/heap?gc=1&debug=1", http.NoBody)
+	if err != nil {
+		return 0, err
+	}
+	resp, err := http.DefaultClient.Do(req)
+	if err != nil {
+		return 0, err
+	}
+	text, err := io.ReadAll(resp.Body)
+	_, rest, _ := strings.Cut(string(text), "# HeapAlloc = ")
+	_, missing := fmt.Sscan(rest, &size)
+	return size, errors.Join(err, missing, resp.Body.Close())
+}
+
+// settle waits until the node uses less than a fifth of a core.
+func (l lone) settle(ctx context.Context) error {
+	return poll.Wait(ctx, "the node to become idle", 30*time.Minute, func(ctx context.Context) (bool, error) {
+		busy, err := l.load(ctx, 2*time.Second)
+		return busy < 0.2, err
+	})
+}
+
+// load returns how many cores the node uses during a period.
+func (l lone) load(ctx context.Context, period time.Duration) (float64, error) {
+	before, err := processorTime(l.node.Pid())
+	pause(ctx, period)
+	after, gone := processorTime(l.node.Pid())
+	return (after - before).Seconds() / period.Seconds(), errors.Join(err, gone, ctx.Err())
+}
+
+// aging describes a run of the workload.
+type aging struct {
+	options        state.Options
+	hosts, planned int
+	after          func(day int, store *fleetseed.Offline) error // is called after each day, from 1 on; may be nil
+}
+
+// age runs the workload on a copy of the node's state, up to now.
+func (r *run) age(ctx context.Context, l lone, a aging) (err error) {
+	days, began := pick(r, agedDays, 3), time.Now()
+	store, err := fleetseed.Open(ctx, l.Site, r.bin, a.options, began.AddDate(0, 0, -days))
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, store.Close()) }()
+	aged, err := fleetseed.NewAged(ctx, store, fleetOrg, a.hosts, a.planned)
+	for day := 1; day <= days && err == nil; day++ {
+		if day%10 == 1 {
+			r.log("%s: day %d of %d hosts, after %d MiB of log", time.Since(began).Round(time.Second), day, a.hosts, store.LogBytes()/mebibyte)
+		}
+		if err = aged.Day(ctx); err == nil && a.after != nil {
+			err = a.after(day, store)
+		}
+	}
+	return err
+}
+
+func (r *run) onDisk(bufferBytes int) state.Options {
+	return state.Options{Engine: disk.Pebble{}, Dir: filepath.Join(r.dir, "rows"), BufferBytes: bufferBytes}
+}
+
+func runHistory(ctx context.Context, r *run) error {
+	return r.withLone(ctx, func(l lone) error {
+		var used [2]float64
+		for i, options := range []state.Options{{}, r.onDisk(4 * mebibyte)} { // a small buffer, since there are few hosts
+			before, err := processorTime(os.Getpid())
+			if err == nil {
+				err = r.age(ctx, l, aging{options: options, hosts: pick(r, 100, 3), planned: pick(r, 100, 3)})
+			}
+			after, gone := processorTime(os.Getpid())
+			if used[i] = (after - before).Seconds(); err != nil || gone != nil {
+				return errors.Join(err, gone)
+			}
+		}
+		r.add(Compare(rowWorkload, used[1:], used[:1], AtMost(1.3)))
+		return r.measureHeap(ctx, l)
+	})
+}
+
+// measureHeap restores the hosts after a third of the time and at its end. The heap of the empty node is subtracted.
+func (r *run) measureHeap(ctx context.Context, l lone) error {
+	hosts, days := pick(r, 2000, 12), pick(r, agedDays, 3)
+	empty, err := l.heap(ctx)
+	if err != nil {
+		return err
+	}
+	const written = "\nwrite_bytes"
+	others, err := procNumber(os.Getpid(), "io", written) // bytes that the store has not written
+	if err != nil {
+		return err
+	}
+	var heaps []float64
+	return r.age(ctx, l, aging{options: r.onDisk(0), hosts: hosts, planned: pick(r, 20, 2), after: func(day int, store *fleetseed.Offline) error {
+		if day != days/3 && day != days {
+			return nil
+		}
+		before, err := procNumber(os.Getpid(), "io", written)
+		if err = errors.Join(err, store.RestoreTo(ctx, l.Site)); err != nil {
+			return err
+		}
+		after, err := procNumber(os.Getpid(), "io", written)
+		heap, failed := l.heapInUse(ctx)
+		if heaps = append(heaps, (heap-empty)/1000/float64(hosts)); day == days {
+			r.add(Against(rowHeap, heaps[1], AtMost(150)))
+			r.add(Compare(rowHeapGrowth, heaps[1:], heaps[:1], AtMost(1.3)))
+			r.add(Against(rowWritten, 1+(before-others)/float64(store.LogBytes()), AtMost(10))) // 1 is the log itself
+		}
+		others += after - before
+		return errors.Join(err, failed)
+	}})
+}
+
+// heapInUse returns the heap after a restart, the duties of a new leader, and a list of hosts.
+func (l lone) heapInUse(ctx context.Context) (float64, error) {
+	if _, err := l.restart(ctx); err != nil {
+		return 0, err
+	}
+	if _, err := agedListings()[0].measure(ctx, l.admin, l.node.Pid(), 1); err != nil {
+		return 0, err
+	}
+	if err := l.settle(ctx); err != nil {
+		return 0, err
+	}
+	return l.heap(ctx)
+}
+
+// agedListings returns the pages of the section fleet that have rows here, and those of history.
+func agedListings() (all []listing) {
+	for _, l := range listings() {
+		if l.query.Has("q") {
+			l.query = url.Values{"q": {strings.NewReplacer(".port", ".web_port", "env:prod -state:ready", "env:staging -state:error").Replace(l.query.Get("q"))}}
+		}
+		all = append(all, l)
+	}
+	return append(all, listing{name: "the rollouts", route: "rollouts.list"},
+		listing{name: "the changes of a host", route: "host.changes.list", params: []string{"env", "prod", "host", fleetseed.Name(0)}, query: url.Values{"show_processed": {"true"}}})
+}
+
+func runLarge(ctx context.Context, r *run) error {
+	return r.withLone(ctx, func(l lone) (err error) {
+		hosts, days := pick(r, 10_000, 60), pick(r, agedDays, 3)
+		var snapshot *os.File
+		// Only the node is measured, so the hosts may age with much memory.
+		defer debug.SetGCPercent(debug.SetGCPercent(300))
+		roomy := r.onDisk(256 * mebibyte)
+		roomy.Engine = fleetseed.Filtered{Engine: roomy.Engine}
+		err = r.age(ctx, l, aging{options: roomy, hosts: hosts, planned: 20, after: func(day int, store *fleetseed.Offline) (err error) {
+			if day == days {
+				snapshot, err = store.Save(r.dir)
+			}
+			return err
+		}})
+		if err != nil {
+			return err
+		}
+		r.log("restoring")
+		if err := fleetseed.Restore(ctx, l.Site, snapshot); err != nil {
+			return err
+		}
+		if err := r.addPeak(rowLargeRestore, l); err != nil {
+			return err
+		}
+		took, err := l.restart(ctx)
+		if err != nil {
+			return err
+		}
+		r.add(Against(rowLargeRestart, took.Seconds(), AtMost(10)))
+		log, err := os.ReadFile(filepath.Join(l.node.Dir, "log"))
+		if err != nil {
+			return err
+		}
+		return r.useLarge(ctx, l, hosts, len(log))
+	})
+}
+
+func (r *run) addPeak(row string, l lone) error {
+	peak, err := peakResident(l.node.Pid())
+	if err == nil {
+		r.log("%s: %.0f", row, peak)
+		r.add(Against(row, peak, AtMost(3072)))
+	}
+	return err
+}
+
+// useLarge saves a backup while the sweeps of a new leader run, and then reads lists. Its log had logged bytes before.
+func (r *run) useLarge(ctx context.Context, l lone, hosts, logged int) error {
+	r.log("saving a backup")
+	if err := l.admin.Stream(ctx, client.Op{Name: "cluster.snapshot.save"}, nil, 0, io.Discard); err != nil {
+		return fmt.Errorf("save a backup: %w", err)
+	}
+	r.log("waiting for the sweep of contents")
+	err := poll.Wait(ctx, "the sweep of contents", time.Hour, func(ctx context.Context) (bool, error) {
+		pause(ctx, time.Second)
+		log, err := os.ReadFile(filepath.Join(l.node.Dir, "log"))
+		return strings.Contains(string(log[min(logged, len(log)):]), "swept contents"), err
+	})
+	if err = errors.Join(err, l.settle(ctx)); err != nil {
+		return err
+	}
+	for _, page := range agedListings() {
+		samples, err := page.measure(ctx, l.admin, l.node.Pid(), pick(r, 9, 3))
+		if err != nil {
+			r.log("%s: %v", page.name, err) // its row then does not hold
+			continue
+		}
+		row := Against(page.name, Median(samples), AtMost(pageBar))
+		row.Note = fmt.Sprintf("first %.0f", samples[0])
+		r.add(row)
+	}
+	size, err := diskUse(l.node.Dir)
+	r.add(Against(rowLargeDisk, size/1000/float64(hosts), None()))
+	return errors.Join(err, r.addPeak(rowLargeMemory, l))
+}
+
+// diskUse returns the bytes of the files below a directory. Hard links count once.
+func diskUse(dir string) (size float64, err error) {
+	seen := map[uint64]bool{}
+	err = filepath.Walk(dir, func(_ string, info fs.FileInfo, err error) error {
+		if err != nil { // a file that was deleted meanwhile
+			return nil //nolint:nilerr // it uses no space
+		}
+		if stat, ok := info.Sys().(*syscall.Stat_t); ok && !seen[stat.Ino] {
+			seen[stat.Ino], size = true, size+float64(stat.Blocks*512)
+		}
+		return nil
+	})
+	return size, err
+}

@@ -1,0 +1,171 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/poll"
+	"github.com/muster-hq/muster/test/fleetseed"
+	"github.com/muster-hq/muster/test/site"
+)
+
+const (
+	rowListLarge  = "the first page after a setting that touches 7,200 hosts, with the planning meanwhile, ms"
+	rowListMemory = "resident memory of the server per host, KB"
+	pageBar       = 50 // milliseconds of processor time
+)
+
+// listing is a page whose processor time is measured.
+type listing struct {
+	name, route string
+	params      []string // names and values, besides the organization
+	query       url.Values
+	write       func(round int) client.Op // is sent before each page; may be nil
+}
+
+func listings() []listing {
+	const hosts = "fleet.hosts.list"
+	describe := func(route string, params ...string) func(int) client.Op {
+		return func(round int) client.Op {
+			return client.Op{Name: route, Params: in(params...), Body: map[string]string{"description": strconv.Itoa(round)}}
+		}
+	}
+	return []listing{
+		{name: "a page of 10,000 hosts with counts: processor time of the server, ms", route: hosts},
+		{name: "filtered by application, environment and state", route: hosts, query: url.Values{"q": {"app:web env:prod -state:ready"}}},
+		{name: "filtered by bare words", route: hosts, query: url.Values{"q": {"web fra"}}},
+		{name: "filtered by setting, fact and label", route: hosts, query: url.Values{"q": {"setting.port:80 fact.os:debian label.tier:web"}}},
+		{name: "filtered by the version of a package", route: hosts, query: url.Values{"q": {"package.openssl<3.0.10"}}},
+		{name: "filtered by an expression", route: hosts, query: url.Values{"q": {"{fact.cpus * 20 > setting.port}"}}},
+		{name: "grouped by a label", route: hosts, query: url.Values{"group": {"label.tier"}}},
+		{name: "sorted by address", route: hosts, query: url.Values{"sort": {"-address"}}},
+		{name: "drift grouped by resource", route: "fleet.drift.list"},
+		{name: "search", route: "fleet.search", query: url.Values{"q": {"web"}}},
+		{name: "the first page after a write to a host, with the write", route: hosts, write: describe("hosts.update", "env", "prod", "host", fleetseed.Name(0))},
+		{name: "the first page after a write to an environment, with the write", route: hosts, write: describe("environments.update", "env", "prod")},
+	}
+}
+
+// listsSection measures one server with 10,000 hosts. The agents of 1,000 of them run in this process.
+func listsSection() section {
+	s := section{name: "fleet", onRequest: true, baseline: "bare", run: runLists}
+	for _, l := range listings() {
+		s.rows = append(s.rows, expectedRow{l.name, AtMost(pageBar)})
+	}
+	s.rows = append(s.rows, expectedRow{rowCommand, AtMost(commandBar)}, expectedRow{rowCommandChanged, None()})
+	s.rows = append(s.rows, expectedRow{rowRun, AtMost(commandBar)}, expectedRow{rowRunAlone, AtMost(commandBar)})
+	s.rows = append(s.rows, expectedRow{rowListLarge, None()}, expectedRow{rowListMemory, None()})
+	return s
+}
+
+func runLists(ctx context.Context, r *run) (err error) {
+	hosts, connected := pick(r, 10_000, 200), pick(r, 1000, 20)
+	s, err := site.Start(ctx, site.Config{Bin: r.bin, Dir: r.dir, Nodes: 1})
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, s.Stop()) }()
+	admin, err := seedSite(ctx, r, s, hosts-connected)
+	if err != nil {
+		return fmt.Errorf("create the hosts: %w", err)
+	}
+	r.log("created %d hosts; enrolling %d more", hosts-connected, connected)
+	agents, err := startAgents(ctx, r, s, connected)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, agents.stop()) }()
+	if err := waitUntilSettled(ctx, admin, hosts, connected); err != nil {
+		return err
+	}
+	pid := s.Nodes[0].Pid()
+	for _, l := range listings() {
+		samples, err := l.measure(ctx, admin, pid, pick(r, 15, 3))
+		if err != nil {
+			return fmt.Errorf("%s: %w", l.name, err)
+		}
+		row := Against(l.name, Median(samples), AtMost(pageBar))
+		row.Note = fmt.Sprintf("first %.0f, slowest %.0f", samples[0], slices.Max(samples))
+		r.add(row)
+	}
+	if err := measureCommand(ctx, r, admin, connected); err != nil {
+		return fmt.Errorf("%s: %w", rowCommand, err)
+	}
+	memory, err := resident(pid)
+	if err != nil {
+		return err
+	}
+	r.add(Against(rowListMemory, memory*1000/float64(hosts), None()))
+	return measureLargeWrite(ctx, r, admin, pid) // last, since it keeps the server busy
+}
+
+func seedSite(ctx context.Context, r *run, s *site.Site, hosts int) (*client.Client, error) {
+	s.Org, s.Env = fleetOrg, "prod"
+	admin, err := s.Client(0)
+	if err != nil {
+		return nil, err
+	}
+	if err := admin.Call(ctx, client.Op{Name: "organizations.create", Body: map[string]string{"name": fleetOrg}}, nil); err != nil {
+		return nil, err
+	}
+	return admin, fleetseed.EditSite(ctx, s, r.bin, func(store state.Updater) error { return fleetseed.Seed(ctx, store, fleetOrg, hosts) })
+}
+
+// waitUntilSettled waits until only the agents that run are online, and there are no more events.
+func waitUntilSettled(ctx context.Context, admin *client.Client, hosts, connected int) error {
+	return poll.Wait(ctx, "the fleet to settle", 10*time.Minute, func(ctx context.Context) (bool, error) {
+		events, err := admin.ListEvents(ctx, fleetOrg, client.WithAfter("now"), client.WithWait(3*time.Second))
+		if err != nil || events.Count > 0 {
+			return false, err
+		}
+		var list spec.HostList
+		err = admin.Call(ctx, client.Op{Name: "fleet.hosts.list", Params: in(), Query: url.Values{"q": {"agent:online"}}}, &list)
+		return list.All == hosts && list.Total == connected, err
+	})
+}
+
+// measure returns the processor time of the whole server during each request, in milliseconds.
+func (l listing) measure(ctx context.Context, admin *client.Client, pid, rounds int) (samples []float64, err error) {
+	for round := range rounds {
+		before, err := processorTime(pid)
+		if err == nil && l.write != nil {
+			err = admin.Call(ctx, l.write(round), nil)
+		}
+		if err != nil {
+			return nil, err
+		}
+		items, err := client.List[struct{}](ctx, admin, client.Op{Name: l.route, Params: in(l.params...), Query: l.query})
+		if err != nil {
+			return nil, err
+		}
+		if len(items) == 0 {
+			return nil, errors.New("the page is empty")
+		}
+		after, err := processorTime(pid)
+		if err != nil {
+			return nil, err
+		}
+		samples = append(samples, (after-before).Seconds()*1000)
+	}
+	return samples, nil
+}
+
+func measureLargeWrite(ctx context.Context, r *run, admin *client.Client, pid int) error {
+	write := client.Op{Name: "settings.create", Level: "environment", Params: in("env", "prod"), Body: map[string]any{"key": "port", "value": 8443}}
+	if err := admin.Call(ctx, write, nil); err != nil {
+		return err
+	}
+	samples, err := listings()[0].measure(ctx, admin, pid, 1)
+	if err == nil {
+		r.add(Against(rowListLarge, samples[0], None()))
+	}
+	return err
+}

@@ -1,0 +1,100 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/muster-hq/muster/agent"
+	"github.com/muster-hq/muster/agent/resource"
+	"github.com/muster-hq/muster/agent/resource/executables"
+	"github.com/muster-hq/muster/agent/sys"
+	"github.com/muster-hq/muster/dispatch/wire"
+	"github.com/muster-hq/muster/test/site"
+)
+
+// agentsPerToken keeps the enrolments below the rate of logins that one token may have.
+const agentsPerToken = 20
+
+// manyAgents are real agents, all in this process. Their hosts are called agent-NUMBER.
+type manyAgents struct {
+	dir     string
+	running errgroup.Group
+	cancel  context.CancelFunc
+}
+
+// startAgents enrols and starts agents that only run programs, in the environment of a site.
+func startAgents(ctx context.Context, r *run, s *site.Site, count int) (*manyAgents, error) {
+	machine, err := sys.New(sys.Options{})
+	if err != nil {
+		return nil, err
+	}
+	m, urls := &manyAgents{dir: r.dir}, []string{s.Nodes[0].BusURL()}
+	programs := []resource.Collection{benchPrograms{executables.New(machine, executables.Options{})}}
+	ctx, m.cancel = context.WithCancel(ctx)
+	for first := 0; first < count; first += agentsPerToken {
+		token, err := newToken(ctx, s)
+		if err == nil {
+			var starting errgroup.Group
+			for i := first; i < min(first+agentsPerToken, count); i++ {
+				name := fmt.Sprintf("agent-%04d", i)
+				starting.Go(func() error {
+					return m.start(ctx, token, name, urls, agent.Options{Inventory: &benchMachine{name: name}, Collections: programs})
+				})
+			}
+			err = starting.Wait()
+		}
+		if err != nil {
+			return nil, errors.Join(fmt.Errorf("start the agents: %w", err), m.stop())
+		}
+	}
+	return m, nil
+}
+
+func newToken(ctx context.Context, s *site.Site) (token wire.EnrolToken, err error) {
+	file, err := s.EnrolToken(ctx, agentsPerToken)
+	if err != nil {
+		return token, err
+	}
+	text, err := os.ReadFile(file)
+	if err != nil {
+		return token, err
+	}
+	return wire.ParseEnrolToken(strings.TrimSpace(string(text)))
+}
+
+// start enrols an agent, and runs it with the options o until ctx ends.
+func (m *manyAgents) start(ctx context.Context, token wire.EnrolToken, name string, urls []string, o agent.Options) error {
+	log := slog.New(slog.DiscardHandler)
+	folder, err := agent.OpenState(filepath.Join(m.dir, name))
+	if err != nil {
+		return err
+	}
+	var a *agent.Agent
+	if err = agent.Enrol(ctx, folder, agent.EnrolOptions{Log: log, URLs: urls, Token: token, Name: name}); err == nil {
+		o.Log, o.State, o.Identity, o.Key, o.Version = log, folder.Dir, *folder.Identity, folder.Key, "bench"
+		a, err = agent.Open(o)
+	}
+	if err != nil {
+		return errors.Join(err, folder.Close())
+	}
+	m.running.Go(func() error {
+		var parts errgroup.Group
+		parts.Go(func() error { return a.Connect(ctx, folder.Dir, urls) })
+		parts.Go(func() error { return a.Run(ctx) })
+		return errors.Join(parts.Wait(), a.Close(), folder.Close())
+	})
+	return nil
+}
+
+// stop ends the agents and waits for them.
+func (m *manyAgents) stop() error {
+	m.cancel()
+	return m.running.Wait()
+}

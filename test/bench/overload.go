@@ -1,0 +1,136 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os/exec"
+	"regexp"
+	"strconv"
+	"time"
+
+	"github.com/muster-hq/muster/test/site"
+)
+
+// The nodes share their core with busyLoops other processes for starveFor, which is longer than any timeout of a connection.
+const (
+	busyLoops = 3
+	starveFor = 40 * time.Second
+
+	nodesCore, agentsCore = "0", "1"
+)
+
+// measureOverload moves the nodes to one core and the agents to another. It starves the nodes and kills a follower, whose agents then
+// turn to the others. The nodes stay on their core.
+func (c *crowd) measureOverload(ctx context.Context) error {
+	leader, err := c.site.Leader(ctx)
+	if err != nil {
+		return err
+	}
+	victim := c.site.Nodes[1] // the first one serves the API here
+	if leader == 1 {
+		victim = c.site.Nodes[2]
+	}
+	if err := c.separateCores(ctx); err != nil {
+		return err
+	}
+	if _, err := c.ask(ctx, "reset"); err != nil {
+		return err
+	}
+	began := time.Now()
+	starved, err := c.starve(ctx, victim)
+	if err != nil {
+		return err
+	}
+	counts, failed := c.waitUntil(ctx, "all agents are back after the overload", c.back)
+	moved := counts.Lost[victim.BusAddr]
+	c.result(Against(rowAgentsDropped, float64(counts.lost()-moved), AtMost(0)),
+		"%d agents had to move; %d of %d were connected when the starvation ended", moved, starved.Connected, c.enrolled)
+	if failed == nil {
+		c.result(Against(rowAgentsReturn, time.Since(began).Seconds(), AtMost(returnBar)),
+			"with %s of starvation, nodes on one core; %d attempts to connect", pick(c.run, starveFor, time.Second), counts.Dials)
+	}
+	return failed
+}
+
+// separateCores pins the nodes to one core, and the agents to another.
+func (c *crowd) separateCores(ctx context.Context) (err error) {
+	pin := func(core string, pid int) {
+		if out, failed := exec.CommandContext(ctx, "taskset", "--all-tasks", "--cpu-list", "--pid", core, strconv.Itoa(pid)).CombinedOutput(); failed != nil {
+			err = errors.Join(err, fmt.Errorf("taskset: %w: %s", failed, out))
+		}
+	}
+	for _, n := range c.site.Nodes {
+		pin(nodesCore, n.Pid())
+	}
+	for _, group := range c.groups {
+		pin(agentsCore, group.cmd.Process.Pid)
+	}
+	return err
+}
+
+// starve kills a node, and keeps the core of the nodes busy. It returns the counts at the end of that.
+func (c *crowd) starve(ctx context.Context, victim *site.Node) (agentCounts, error) {
+	for range busyLoops {
+		loop := exec.CommandContext(ctx, "taskset", "--cpu-list", nodesCore, "sh", "-c", "while kill -0 $PPID; do :; done")
+		if err := loop.Start(); err != nil {
+			return agentCounts{}, fmt.Errorf("start a busy loop: %w", err)
+		}
+		defer func() { _, _ = loop.Process.Kill(), loop.Wait() }()
+	}
+	victim.Kill()
+	end := time.Now().Add(pick(c.run, starveFor, time.Second))
+	return c.waitUntil(ctx, "the starvation ends", func(_ context.Context, counts agentCounts) error {
+		if time.Now().After(end) {
+			return nil
+		}
+		return fmt.Errorf("%d of %d agents are connected, after %d attempts; the starved nodes have lost %d",
+			counts.Connected, c.enrolled, counts.Dials, counts.lost()-counts.Lost[victim.BusAddr])
+	})
+}
+
+// measureMemory compares the memory of the nodes with and without their connections. It ends the agents.
+func (c *crowd) measureMemory(ctx context.Context) error {
+	counts, err := c.ask(ctx, "count")
+	if err != nil {
+		return err
+	}
+	with, err := c.liveMemory(ctx)
+	if err = errors.Join(err, c.killAgents()); err != nil || !pause(ctx, 3*time.Second) {
+		return errors.Join(err, ctx.Err())
+	}
+	without, err := c.liveMemory(ctx)
+	if err == nil && counts.Connected > 0 {
+		c.result(Against(rowAgentsMemory, (with-without)/1000/float64(counts.Connected), None()), "the running nodes have %.0f MB with their connections", with/megabyte)
+	}
+	return err
+}
+
+// liveMemory returns the bytes of the heaps and stacks of all running nodes, after a garbage collection.
+func (c *crowd) liveMemory(ctx context.Context) (bytes float64, err error) {
+	for i, n := range c.site.Nodes {
+		if !n.Running() {
+			continue
+		}
+		req, err := http.NewRequestWithContext(ctx, http.MethodGet, fmt.Sprintf("http://127.0.0.1:%d/debug/pprof/heap?gc=1&debug=1", c.profiles[i]), nil)
+		if err != nil {
+			return 0, err
+		}
+		res, err := http.DefaultClient.Do(req)
+		if err != nil {
+			return 0, err
+		}
+		profile, err := io.ReadAll(res.Body)
+		found := regexp.MustCompile(`(?m)^# (?:HeapAlloc|Stack) = (\d+)`).FindAllSubmatch(profile, -1)
+		if err = errors.Join(err, res.Body.Close()); err != nil || len(found) != 2 {
+			return 0, errors.Join(fmt.Errorf("the heap profile of %s has no totals", n.Name), err)
+		}
+		for _, match := range found {
+			size, _ := strconv.ParseFloat(string(match[1]), 64) // digits
+			bytes += size
+		}
+	}
+	return bytes, nil
+}

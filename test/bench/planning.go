@@ -1,0 +1,328 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/poll"
+	"github.com/muster-hq/muster/test/site"
+)
+
+const (
+	rowFleetAnswer = "a setting that touches 10,000 hosts, each with a handler and a file: answered after, ms"
+	rowFleetCPU    = "the same: processor time of the leader until all is planned, s"
+	rowFleetOthers = "the same: p99 of other requests meanwhile against before, ms"
+)
+
+// planningSection measures a write that affects many hosts. The cluster has three processes; the hosts have no
+// agents.
+func planningSection() section {
+	return section{name: "planning", baseline: "before", run: runPlanning, rows: []expectedRow{
+		{rowFleetAnswer, AtMost(100)}, {rowFleetCPU, AtMost(4)}, {rowFleetOthers, AtMost(2)},
+	}}
+}
+
+// The other requests are half reads of a host and half writes of a setting in another environment.
+const (
+	fleetOrg     = "fleet"
+	fleetEnv     = "All"
+	fleetMakers  = 16
+	otherClients = 4
+	otherEvery   = 10 * time.Millisecond // interval of each client
+	quietFor     = 15 * time.Second      // about as long as the planning, so that garbage collections affect both alike
+)
+
+const fleetApplication = `{"name": "web",
+	"parameters": [{"name": "Port", "key": "port", "value": 80, "schema": {"type": "integer"}}, {"name": "Root", "key": "root", "value": "/srv"}]}`
+
+const fleetHandlers = `{"handlers": [{"name": "reload", "on": ["port"], "do": [{"action": "update", "resource": "file://site.conf"},
+	{"action": "restart", "resource": "service://nginx"}]}]}`
+
+const fleetTemplate = "server {\n  listen ${port};\n  server_name ${_host.name}.example.org;\n  root ${root};\n}\n"
+
+func runPlanning(ctx context.Context, r *run) (err error) {
+	hosts := pick(r, 10_000, 200)
+	s, err := site.Start(ctx, site.Config{Bin: r.bin, Dir: r.dir, Nodes: 3})
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, s.Stop()) }()
+	f := &fleet{site: s, bin: r.bin, hosts: hosts}
+	began := time.Now()
+	if err := f.create(ctx); err != nil {
+		return fmt.Errorf("making the fleet: %w", err)
+	}
+	r.log("made %d hosts in %s", hosts, time.Since(began).Round(time.Second))
+	var answers, cpus, before, during []float64
+	for i := range pick(r, 5, 1) {
+		m, err := f.round(ctx, 8000+2*i)
+		if err != nil {
+			return fmt.Errorf("round %d: %w", i, err)
+		}
+		r.log("round %d: answered in %.1f ms, planned in %.1f s; p99 of other requests %.1f ms, before %.1f ms; %.2f s processor time of the leader",
+			i, m.answered, m.took, m.during, m.before, m.cpu)
+		answers, cpus = append(answers, m.answered), append(cpus, m.cpu)
+		before, during = append(before, m.before), append(during, m.during)
+	}
+	r.add(Against(rowFleetAnswer, Median(answers), AtMost(100)))
+	r.add(Against(rowFleetCPU, Median(cpus), AtMost(4)))
+	r.add(Compare(rowFleetOthers, during, before, AtMost(2)))
+	return nil
+}
+
+// fleet is a site with many hosts.
+type fleet struct {
+	site    *site.Site
+	bin     string // directory with the built programs
+	hosts   int
+	clients []*client.Client // of each node, with an application key
+}
+
+func hostName(i int) string { return fmt.Sprintf("host%05d", i) }
+
+// in returns the parameters of an operation in the fleet's organization, with more pairs of name and value.
+func in(more ...string) map[string]string {
+	p := map[string]string{"org": fleetOrg}
+	for i := 0; i+1 < len(more); i += 2 {
+		p[more[i]] = more[i+1]
+	}
+	return p
+}
+
+// create creates the organization and the hosts, each with its machine. The application gets its file and its
+// handler last, so that no changes are queued for them before.
+func (f *fleet) create(ctx context.Context) error {
+	admin, err := f.site.Client(0)
+	if err != nil {
+		return err
+	}
+	var key model.ApplicationKey
+	for _, op := range []struct {
+		op  client.Op
+		out any
+	}{
+		{client.Op{Name: "organizations.create", Body: map[string]string{"name": fleetOrg}}, nil},
+		{client.Op{Name: "applicationkeys.create", Params: in(), Body: map[string]string{"name": "bench", "method": model.KeyToken, "group": "admin"}}, &key},
+		{client.Op{Name: "environments.create", Params: in(), Body: map[string]string{"name": fleetEnv}}, nil},
+		{client.Op{Name: "environments.create", Params: in(), Body: map[string]string{"name": "Other"}}, nil},
+		{client.Op{Name: "applications.create", Params: in(), Body: json.RawMessage(fleetApplication)}, nil},
+	} {
+		if err := admin.Call(ctx, op.op, op.out); err != nil {
+			return err
+		}
+	}
+	for _, n := range f.site.Nodes {
+		wire := &http.Client{Timeout: time.Minute, Transport: &http.Transport{MaxIdleConnsPerHost: 2 * fleetMakers}}
+		c, err := client.New(client.Config{URL: n.API(), AppKey: key.Token, RetryFor: 30 * time.Second, HTTP: wire})
+		if err != nil {
+			return err
+		}
+		f.clients = append(f.clients, c)
+	}
+	if err := f.populate(ctx, admin); err != nil {
+		return err
+	}
+	if err := addFileAndHandler(ctx, admin); err != nil {
+		return err
+	}
+	return f.clear(ctx)
+}
+
+// addFileAndHandler makes the application react to the setting port.
+func addFileAndHandler(ctx context.Context, admin *client.Client) error {
+	app := in("app", "web", "file", "site.conf")
+	file := map[string]any{"name": "site.conf", "path": "/etc/nginx/site.conf", "mode": "644"}
+	if err := admin.Call(ctx, client.Op{Name: "files.create", Level: "application", Params: in("app", "web"), Body: file}, nil); err != nil {
+		return err
+	}
+	if err := admin.Upload(ctx, client.Op{Name: "files.content.set", Level: "application", Params: app}, "site.conf", []byte(fleetTemplate)); err != nil {
+		return err
+	}
+	var doc map[string]any
+	if err := json.Unmarshal([]byte(fleetHandlers), &doc); err != nil {
+		return err
+	}
+	doc["services"] = []map[string]any{{"name": "nginx", "enabled": true}}
+	return admin.Call(ctx, client.Op{Name: "applications.update", Params: in("app", "web"), Body: doc}, nil)
+}
+
+// each calls do for all hosts, several at a time.
+func (f *fleet) each(ctx context.Context, do func(ctx context.Context, c *client.Client, i int) error) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	var wg sync.WaitGroup
+	for w := range fleetMakers {
+		wg.Go(func() {
+			for i := w; i < f.hosts && ctx.Err() == nil; i += fleetMakers {
+				if err := do(ctx, f.clients[w%len(f.clients)], i); err != nil {
+					cancel(fmt.Errorf("%s: %w", hostName(i), err))
+				}
+			}
+		})
+	}
+	wg.Wait()
+	return context.Cause(ctx)
+}
+
+// clear waits until all changes are planned, and deletes them.
+func (f *fleet) clear(ctx context.Context) error {
+	if err := f.planned(ctx); err != nil {
+		return err
+	}
+	return f.each(ctx, func(ctx context.Context, c *client.Client, i int) error {
+		return c.Call(ctx, client.Op{Name: "host.changes.clear", Params: in("env", fleetEnv, "host", hostName(i)), Query: map[string][]string{"processed_only": {"false"}}}, nil)
+	})
+}
+
+// planned waits until no planning is pending.
+func (f *fleet) planned(ctx context.Context) error {
+	return poll.Wait(ctx, "the end of the planning", 3*time.Minute, func(ctx context.Context) (bool, error) {
+		left, err := client.List[model.PendingRollout](ctx, f.clients[0], client.Op{Name: "rollouts.pending.list", Params: in()})
+		return err == nil && len(left) == 0, err
+	})
+}
+
+// planningRound is the result of one round.
+type planningRound struct{ answered, took, cpu, before, during float64 }
+
+// round changes the setting twice: once during other requests, to measure their latency, and once without them,
+// to measure the leader's processor time.
+func (f *fleet) round(ctx context.Context, port int) (m planningRound, err error) {
+	leader, err := f.site.Leader(ctx)
+	if err != nil {
+		return m, err
+	}
+	others, start := f.startBackgroundLoad(ctx), time.Now()
+	select {
+	case <-time.After(quietFor):
+	case <-ctx.Done():
+		return m, ctx.Err()
+	}
+	set := time.Now()
+	if err := f.set(ctx, leader, port); err != nil {
+		return m, err
+	}
+	m.answered = float64(time.Since(set).Microseconds()) / 1000
+	if err := f.planned(ctx); err != nil {
+		return m, err
+	}
+	end := time.Now()
+	m.took = end.Sub(set).Seconds()
+	if m.before, m.during, err = others.end(start, set, end); err != nil {
+		return m, err
+	}
+	if err := f.check(ctx, 1); err != nil {
+		return m, err
+	}
+	spent, err := processorTime(f.site.Nodes[leader].Pid())
+	if err != nil {
+		return m, err
+	}
+	if err := errors.Join(f.set(ctx, leader, port+1), f.planned(ctx)); err != nil {
+		return m, err
+	}
+	busy, err := processorTime(f.site.Nodes[leader].Pid())
+	if err != nil {
+		return m, err
+	}
+	m.cpu = (busy - spent).Seconds()
+	return m, errors.Join(f.check(ctx, 2), f.clear(ctx))
+}
+
+// set changes the setting that the handlers of all hosts use, through a follower.
+func (f *fleet) set(ctx context.Context, leader, port int) error {
+	body := map[string]any{"newOrUpdatedSettings": []any{map[string]any{"key": "port", "value": port}}}
+	op := client.Op{Name: "settings.bulk", Level: "environment", Params: in("env", fleetEnv), Query: map[string][]string{"no_delete": {"true"}}, Body: body}
+	return f.clients[(leader+1)%len(f.clients)].Call(ctx, op, nil)
+}
+
+// check checks on some hosts that there are as many changes as wanted, each for a file and a service.
+func (f *fleet) check(ctx context.Context, want int) error {
+	for range 50 {
+		name := hostName(rand.IntN(f.hosts))
+		list, err := f.clients[0].ListChanges(ctx, fleetOrg, fleetEnv, name)
+		if err != nil {
+			return err
+		}
+		if changes := list.Items; len(changes) != want || len(changes[want-1].Tasks) != 2 {
+			return fmt.Errorf("%s has %d changes after %d writes", name, len(changes), want)
+		}
+	}
+	return nil
+}
+
+// backgroundLoad sends requests that the planning should not slow down.
+type backgroundLoad struct {
+	cancel context.CancelFunc
+	wg     sync.WaitGroup
+	mu     sync.Mutex
+	seen   []sample
+	err    error
+}
+
+type sample struct {
+	at   time.Time
+	took time.Duration
+}
+
+func (f *fleet) startBackgroundLoad(ctx context.Context) *backgroundLoad {
+	ctx, cancel := context.WithCancel(ctx)
+	o := &backgroundLoad{cancel: cancel}
+	for w := range otherClients {
+		o.wg.Go(func() {
+			c, tick := f.clients[w%len(f.clients)], time.NewTicker(otherEvery)
+			defer tick.Stop()
+			for n := 0; ; n++ {
+				select {
+				case <-tick.C:
+				case <-ctx.Done():
+					return
+				}
+				start := time.Now()
+				err := o.call(ctx, f, c, w, n)
+				if ctx.Err() != nil {
+					return
+				}
+				o.mu.Lock()
+				o.seen = append(o.seen, sample{start, time.Since(start)})
+				o.err = errors.Join(o.err, err)
+				o.mu.Unlock()
+			}
+		})
+	}
+	return o
+}
+
+func (o *backgroundLoad) call(ctx context.Context, f *fleet, c *client.Client, w, n int) error {
+	if n%2 == 0 {
+		return c.Call(ctx, client.Op{Name: "hosts.show", Params: in("env", fleetEnv, "host", hostName(rand.IntN(f.hosts)))}, nil)
+	}
+	body := map[string]any{"newOrUpdatedSettings": []any{map[string]any{"key": "k" + strconv.Itoa(w), "value": n}}}
+	return c.Call(ctx, client.Op{Name: "settings.bulk", Level: "environment", Params: in("env", "Other"), Query: map[string][]string{"no_delete": {"true"}}, Body: body}, nil)
+}
+
+// end stops the requests. It returns the p99 of their latency before and during the planning, in milliseconds.
+func (o *backgroundLoad) end(start, set, end time.Time) (before, during float64, err error) {
+	o.cancel()
+	o.wg.Wait()
+	var a, b []time.Duration
+	for _, s := range o.seen {
+		switch {
+		case s.at.Before(start) || s.at.After(end):
+		case s.at.Before(set):
+			a = append(a, s.took)
+		default:
+			b = append(b, s.took)
+		}
+	}
+	return Quantile(a, 0.99), Quantile(b, 0.99), o.err
+}

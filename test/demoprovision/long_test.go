@@ -1,0 +1,152 @@
+//go:build lab
+
+package main
+
+import (
+	"encoding/json"
+	"net/http"
+	"os"
+	"path"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/test/hypervisor"
+	"github.com/muster-hq/muster/test/pages"
+	"github.com/muster-hq/muster/test/site"
+)
+
+func optedIn(t *testing.T) bool {
+	long := os.Getenv("MUSTER_TEST_PROVISION") == "long"
+	if !long {
+		t.Log("this takes minutes without KVM: MUSTER_TEST_PROVISION=long runs it")
+	}
+	return long
+}
+
+// The pool and the network exist already, and the image has no agent.
+func TestDocumentedCommandsLeadToAReadyHost(t *testing.T) {
+	t.Parallel()
+	if !optedIn(t) {
+		return
+	}
+	r := newRig(t, 1)
+	r.must(site.Pack(t.Context(), repository, "1.0.0", r.dir+"/dist", r.bin+"/muster-agent"))
+	r.must(hypervisor.Image{Packages: checkers()}.Write(t.Context(), r.Pool+"/debian.qcow2"))
+	var blocks []string
+	for _, b := range pages.Written(t, repository) {
+		if strings.Contains(b.String(), "provisioning.md") {
+			blocks = append(blocks, b.Text)
+		}
+	}
+	server := r.shell(t.Context(), "unset ${!MUSTER_*}; exec "+blocks[1])
+	r.must(server.Start())
+	t.Cleanup(func() { _ = server.Wait() })
+	r.until("curl -f http://127.0.0.1:8000/readyz; ls muster-data/admin-password")
+	r.sh("mkdir .ssh; echo ssh-ed25519 AAAA me >.ssh/id.pub")
+	commands := strings.Replace(strings.Join(blocks[2:5], "\n"), " --test", " --test --setting libvirt.type=qemu", 1)
+	t.Log(r.sh("unset ${!MUSTER_*}\n"+commands+"\nmuster host show web1 -o wide; muster machine fetch web1 /root/.ssh/authorized_keys", "reports: started", "READY", "AAAA me"))
+}
+
+// newDebianRig returns a rig in which the host web1 has the flavor debian and a mirror without the files that match missing.
+// It also returns the mirror's address.
+func newDebianRig(t *testing.T, missing string) (*rig, string) {
+	t.Helper()
+	r := newRig(t, 1)
+	dir, err := hypervisor.DebianMirror(t.Context())
+	r.must(err)
+	mirror, err := r.Listen()
+	r.must(err)
+	t.Cleanup(func() { _ = mirror.Close() })
+	go func() {
+		_ = http.Serve(mirror, http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+			if lacks, _ := path.Match(missing, req.URL.Path); lacks {
+				http.NotFound(w, req)
+				return
+			}
+			http.StripPrefix("/debian", http.FileServer(http.Dir(dir))).ServeHTTP(w, req)
+		}))
+	}()
+	suite := "http://" + mirror.Addr().String() + "/debian/dists/bookworm"
+	debian, _ := model.FlavorNamed("debian")
+	var params string
+	for _, p := range debian.Parameters {
+		if p.Key == model.FlavorArgs {
+			r.must(json.Unmarshal(p.Value, &params))
+		}
+	}
+	r.sh(`muster platform create lab --driver libvirt --setting libvirt.type=qemu
+		muster distribution create debian --flavor debian --setting mirror=` + suite + `
+		muster setting set kernelParams 'debian-installer/allow_unauthenticated=true mitigations=off ` + params + `' --distribution debian
+		muster host create web1 --platform lab --distribution debian`)
+	return r, suite
+}
+
+const showInstallation = "muster host timeline web1; muster machine show web1; muster machine console web1 | tail -n 40"
+
+// follow waits until the installation shows all strings, and logs each new entry of the timeline. It stops waiting at a failure.
+func (r *rig) follow(want ...string) {
+	r.t.Helper()
+	logged := map[string]bool{}
+	for range time.Tick(10 * time.Second) { // the setting provision.timeout ends it
+		for line := range strings.Lines(r.sh("muster host timeline web1 | tr -s ' '")) {
+			if !logged[line] {
+				logged[line] = true
+				r.t.Log(time.Now().Format(time.TimeOnly), strings.TrimSpace(line))
+			}
+		}
+		if _, err := r.try(showInstallation+"; muster host show web1 -o wide", want...); err == nil {
+			return
+		}
+		if strings.Contains(r.sh("muster machine show web1 -o json"), `"ERROR"`) {
+			r.sh(showInstallation, want...)
+			return
+		}
+	}
+}
+
+func TestDebianInstallerReportsItsStepsAndLeadsToAReadyHost(t *testing.T) {
+	t.Parallel()
+	if !optedIn(t) {
+		return
+	}
+	r, _ := newDebianRig(t, "")
+	r.must(site.Pack(t.Context(), repository, "1.0.0", r.dir+"/dist", r.bin+"/muster-agent"))
+	r.sh(`echo '{"name": "hello", "packages": [{"name": "hello"}]}' | muster application create -f -
+		muster host install web1 hello
+		muster machine provision web1`)
+	r.follow("at step download-installer", "at step bootstrap-base")
+	if console := r.sh("muster machine console web1"); strings.Contains(console, "1*installer") {
+		t.Errorf("the console has the status line of GNU screen:\n%s", console)
+	}
+	r.follow("at step pkgsel", "reports: done", "READY")
+	t.Log(r.sh("muster host timeline web1; muster host list; muster machine fetch web1 /var/lib/dpkg/info/hello.list", "in-sync", "/usr/bin/hello"))
+}
+
+// The mirror lists a component of the installer, but does not have it.
+func TestDebianInstallerShowsItsQuestion(t *testing.T) {
+	t.Parallel()
+	if !optedIn(t) {
+		return
+	}
+	r, _ := newDebianRig(t, "/debian/pool/apt-setup-udeb*")
+	r.sh("muster machine provision web1")
+	r.follow("Downloading a file failed", "Prompt: '?'")
+	asked := time.Now()
+	r.until("muster machine show web1", "the installer waits at a question: ")
+	t.Logf("the question was shown after %s", time.Since(asked))
+	r.until("muster machine show web1", "Downloading a file failed: (retriever/net/error)") // the installer's own report, which needs no console
+	t.Log(r.sh(showInstallation))
+	r.sh("muster machine console web1", "saved when the installer asked", "apt-setup-udeb")
+}
+
+func TestDebianInstallerReadsThePreseedAndReportsABrokenMirror(t *testing.T) {
+	t.Parallel()
+	if !optedIn(t) {
+		return
+	}
+	r, suite := newDebianRig(t, "/debian/dists/*/*Release")
+	r.sh("muster machine provision web1")
+	r.follow("STATE     ERROR", "downloaded preseed.cfg", "reports: started", "reports: failed", suite+"/Release")
+}

@@ -1,0 +1,140 @@
+// Command demoprovision takes a host from nothing to a machine with an application, then stops, starts and destroys it. It runs the
+// commands of demo.sh or pxe.sh beside a private libvirtd, and leaves nothing behind. Run it as root in the root of the source tree.
+package main
+
+import (
+	"context"
+	_ "embed"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"os/signal"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/muster-hq/muster/test/hypervisor"
+	"github.com/muster-hq/muster/test/site"
+)
+
+var (
+	//go:embed common.sh
+	commonScript string
+	//go:embed demo.sh
+	libvirtScript string
+	//go:embed pxe.sh
+	pxeScript string
+)
+
+// runTimeout includes the build of the image on a slow machine.
+const runTimeout = 30 * time.Minute
+
+func main() {
+	driver := flag.String("driver", "lxc", "lxc for a container, qemu for a virtual machine, or pxe for one that boots from the network")
+	flag.Parse()
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	err := prepare(ctx, *driver)
+	if err == nil {
+		err = run(ctx, ".", *driver, os.Stdout)
+	}
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "\nthe demonstration failed:", err)
+		os.Exit(1)
+	}
+}
+
+// prepare checks the conditions and installs missing packages.
+func prepare(ctx context.Context, driver string) error {
+	if driver != "lxc" && driver != "qemu" && driver != "pxe" {
+		return fmt.Errorf("the driver is lxc, qemu or pxe, not %q", driver)
+	}
+	if os.Geteuid() != 0 {
+		return errors.New("it starts libvirtd, which needs root; make demo needs none")
+	}
+	setup := exec.CommandContext(ctx, "scripts/setup-lab", strings.Fields(hypervisor.Packages+" ipxe ipxe-qemu")...)
+	setup.Stdin, setup.Stdout, setup.Stderr = os.Stdin, os.Stdout, os.Stderr
+	return setup.Run()
+}
+
+func run(ctx context.Context, repository, driver string, out io.Writer) (err error) {
+	ctx, cancel := context.WithTimeout(ctx, runTimeout)
+	defer cancel()
+	began := time.Now()
+	dir, err := os.MkdirTemp("", "muster-demo-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(dir)
+	fmt.Fprintln(out, "Starting a private libvirtd and a node")
+	h, err := hypervisor.Start(ctx)
+	if err != nil {
+		return err
+	}
+	defer h.Close()
+	cfg, script, did := site.Config{Dir: dir, Nodes: 1}, libvirtScript, "Provisioned, stopped, started and destroyed"
+	if driver == "pxe" {
+		cfg.Args, script, did = pxeArguments(), pxeScript, "Installed over the network"
+	}
+	l, err := startLab(ctx, h, repository, cfg)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, l.site.Stop()) }()
+	fmt.Fprintln(out, "Writing a Debian image with the agent (the first run builds it, which takes about a minute)")
+	if err := (hypervisor.Image{Repository: repository}).Write(ctx, filepath.Join(h.Pool, "debian.img")); err != nil {
+		return err
+	}
+	if driver == "pxe" {
+		stop, err := l.preparePXE(ctx)
+		if err != nil {
+			return err
+		}
+		defer stop()
+	}
+	cmd := l.shell(ctx, commonScript+script, driver)
+	cmd.Stdout, cmd.Stderr = out, out
+	if err := cmd.Run(); err != nil {
+		return fmt.Errorf("%w\nthe log of the node ends with:\n%s", err, l.site.Nodes[0].Tail())
+	}
+	fmt.Fprintf(out, "\n%s in %.0f s\n", did, time.Since(began).Seconds())
+	return nil
+}
+
+// lab is an installation on a hypervisor.
+type lab struct {
+	*hypervisor.Hypervisor
+	site     *site.Site
+	bin, dir string
+	node     *site.Node // that commands use
+}
+
+// startLab starts nodes that the hypervisor's machines can reach.
+func startLab(ctx context.Context, h *hypervisor.Hypervisor, repository string, cfg site.Config) (_ *lab, err error) {
+	if cfg.Bin, err = filepath.Abs(filepath.Join(repository, "bin")); err != nil {
+		return nil, err
+	}
+	cfg.Host, cfg.Prefix, cfg.Dial = hypervisor.Address, h.Prefix(), h.Dial
+	cfg.Args = append(cfg.Args, "--platform-allow", "local")
+	s, err := site.Start(ctx, cfg)
+	if err != nil {
+		return nil, err
+	}
+	return &lab{Hypervisor: h, site: s, bin: cfg.Bin, dir: cfg.Dir, node: s.Nodes[0]}, nil
+}
+
+// shell returns a command that runs a script on the hypervisor, where muster is logged in to the environment Dev of acme.
+func (l *lab) shell(ctx context.Context, script string, args ...string) *exec.Cmd {
+	cmd := l.Command(ctx, append([]string{"bash", "-euo", "pipefail", "-c", "cd; " + script, "bash"}, args...)...)
+	cmd.Env = []string{
+		"PATH=" + l.bin + ":" + os.Getenv("PATH"), "HOME=" + l.dir, "LANG=C.UTF-8", "MUSTER_API=" + l.node.API(), "MUSTER_USER=admin",
+		"MUSTER_PASSWORD_FILE=" + l.site.AdminPasswordFile(), "MUSTER_ORGANIZATION=acme", "MUSTER_ENVIRONMENT=Dev",
+	}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
+	return cmd
+}

@@ -1,0 +1,37 @@
+package e2e
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/poll"
+	"github.com/muster-hq/muster/test/site"
+)
+
+// TestForgottenMachineReturnsWithNewToken replaces the token of a running agent after its host was forgotten.
+func TestForgottenMachineReturnsWithNewToken(t *testing.T) {
+	t.Parallel()
+	r := startSite(t, site.Config{Nodes: 1})
+	token := r.enrolToken(0)
+	a, err := r.site.StartAgent(site.AgentConfig{Host: "web1", TokenFile: token, Root: filepath.Join(r.dir, "root")})
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.waitState("web1", model.HostReady)
+	r.muster("machine", "forget", "web1", "-O", r.site.Org, "-E", r.site.Env)
+	err = poll.Wait(r.ctx, "the agent to say what to do", limit, func(context.Context) (bool, error) {
+		return strings.Contains(a.Tail(), "give the agent a new enrolment token"), nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.waitState("web1", model.HostDefined) // the used token does not bring it back
+	if err := os.Rename(r.enrolToken(1), token); err != nil {
+		t.Fatal(err)
+	}
+	r.waitState("web1", model.HostReady)
+}

@@ -1,0 +1,62 @@
+package e2e
+
+import (
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/muster-hq/muster/test/site"
+)
+
+// rollingSite has the shape of examples/rolling-upgrade. h00 is the balancer. A host fails while it has the file broken, and waits while it has hold.
+const rollingSite = `site: rolling
+environments: {production: {}}
+orchestrations:
+  upgrade:
+    query: -name:h00
+    applicationsOperations:
+      - {action: command, host: production/h00, argv: [sh, -c, 'echo "drain $0" >>steps', "${_host.name}"]}
+      - {action: command, argv: [sh, -c, 'while [ -e hold ]; do sleep 0.1; done; ! cat broken 2>/dev/null']}
+      - {action: command, host: production/h00, argv: [sh, -c, 'echo "ready $0" >>steps', "${_host.name}"]}
+pipelines:
+  release:
+    stages: [{name: all, steps: [{name: upgrade, orchestration: upgrade}]}]
+`
+
+func TestCommandLineFollowsAndControlsRuns(t *testing.T) {
+	t.Parallel()
+	r := startSite(t, site.Config{Nodes: 1})
+	r.startHosts(3)
+	r.putFile("site/muster.yaml", rollingSite)
+	r.expectMuster(0, 0, "apply -f "+r.dir+"/site")
+	expectSteps := func(want ...string) {
+		t.Helper()
+		if got := r.fileOf("h00", "steps"); got != strings.Join(want, "\n")+"\n" {
+			t.Fatalf("the balancer has done %q, want %q", got, want)
+		}
+		r.must(os.Remove(r.dir + "/root-h00/steps"))
+	}
+	r.expectMuster(0, 0, "rollout orchestration run upgrade --dry-run", "production/h02\n  1. ", `>>steps' h02`)
+
+	r.putFile("root-h02/broken", "disk full\n")
+	out := r.expectMuster(0, 3, "rollout orchestration run upgrade --wait",
+		"production/h01: 3/3 ", "production/h02: 2/3 ", "    disk full\n", "1 of 2 hosts succeeded, 1 failed", "next: muster rollout orchestration continue upgrade")
+	t.Log(out)
+	expectSteps("drain h01", "ready h01", "drain h02")
+	r.must(os.Remove(r.dir + "/root-h02/broken"))
+	r.expectMuster(0, 0, "rollout orchestration continue upgrade --wait", "2 of 2 hosts succeeded")
+	expectSteps("ready h02")
+
+	r.putFile("root-h01/broken", "disk full\n")
+	t.Log(r.expectMuster(0, 3, "rollout pipeline run release --wait", "all/upgrade: production/h01: 2/3 ", "    disk full\n"))
+	t.Log(r.expectMuster(0, 0, "rollout pipeline continue release --skip --wait", "all/upgrade: production/h02: 3/3 "))
+	expectSteps("drain h01", "drain h02", "ready h02")
+
+	r.putFile("root-h02/hold", "")
+	r.expectMuster(0, 4, "rollout orchestration run upgrade --host h02 --wait --timeout 100ms", "muster rollout orchestration runs upgrade")
+	following := r.begin(0, "rollout orchestration runs upgrade --wait").prints("production/h02: 1/3 ")
+	r.expectMuster(0, 0, "rollout cancel --kill")
+	t.Log(following.ends(3, "0 of 1 hosts succeeded"))
+	expectSteps("drain h02")
+	r.expectMuster(0, 0, "rollout orchestration runs upgrade", "succeeded", "cancelled")
+}

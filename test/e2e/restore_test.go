@@ -1,0 +1,121 @@
+package e2e
+
+import (
+	"context"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/poll"
+	"github.com/muster-hq/muster/internal/testenv"
+	"github.com/muster-hq/muster/test/site"
+)
+
+// muster runs the command-line client against the first node, as the administrator.
+func (r *rig) muster(args ...string) string {
+	r.t.Helper()
+	args = append(args, "--api", r.site.Nodes[0].API(), "--user", "admin", "--password-file", r.site.AdminPasswordFile())
+	out, err := exec.CommandContext(r.ctx, filepath.Join(testenv.Programs(r.t), "muster"), args...).CombinedOutput()
+	if err != nil {
+		r.t.Fatalf("muster %s: %v\n%s", strings.Join(args, " "), err, out)
+	}
+	return string(out)
+}
+
+// TestRestoreWhileAgentRuns saves a snapshot while two changes are pending, lets the agent finish them and a
+// later third one, and restores the snapshot twice. Each script must have run exactly once, the changes must be
+// reported as before the restore, and a new change must succeed.
+func TestRestoreWhileAgentRuns(t *testing.T) {
+	t.Parallel()
+	r := &killRig{rig: startSite(t, site.Config{Nodes: 1})}
+	a, err := r.site.StartAgent(site.AgentConfig{Host: "victim", TokenFile: r.enrolToken(1), Root: filepath.Join(r.dir, "root")})
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.agent = a
+	r.waitState("victim", model.HostReady)
+	doc, texts := killApplication()
+	r.application(doc, texts)
+	r.install("victim", "lines")
+	set := func(op string, round int) {
+		r.set("context", op, r.params("host", "victim", "app", "lines", "key", "round"), "round", strconv.Itoa(round))
+	}
+	r.set("context", "settings.create", r.params("host", "victim", "app", "lines"), "round", "0")
+	r.waitForChanges("victim")
+	r.check(0)
+
+	if err := a.Stop(); err != nil {
+		t.Fatal(err)
+	}
+	set("settings.update", 1)
+	set("settings.update", 2) // waits for the first, so the agent has no order for it
+	file := filepath.Join(r.dir, "open.snapshot")
+	r.muster("cluster", "snapshot", "save", file)
+	set("settings.update", 3) // not in the snapshot
+	if err := a.Start(); err != nil {
+		t.Fatal(err)
+	}
+	before := r.waitForChanges("victim")
+	r.check(3)
+	for _, agentStopped := range []bool{false, true} {
+		if agentStopped {
+			if err := a.Stop(); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if out := r.muster("cluster", "snapshot", "restore", file, "--yes"); strings.Count(out, "muster rollout resume|cancel|revert") != 2 {
+			t.Errorf("the two open rollouts are not listed:\n%s", out)
+		}
+		if agentStopped {
+			r.checkWaitReason("victim")
+			if err := a.Start(); err != nil {
+				t.Fatal(err)
+			}
+		}
+		after := r.waitForChangeCount("victim", len(before))
+		for i, c := range after {
+			if c.Failed() || c.OrderNum != before[i].OrderNum || len(c.Tasks) != len(before[i].Tasks) {
+				t.Errorf("change %d, %s, was before the restore%s\nand is now%s", c.OrderNum, c.Description, describe(before[i]), describe(c))
+			}
+		}
+		r.check(3)
+	}
+	set("settings.update", 4)
+	r.waitForChangeCount("victim", len(before)+1)
+	r.check(4)
+}
+
+// checkWaitReason checks that the client reports a host whose agent has not reported since a restore.
+func (r *rig) checkWaitReason(host string) {
+	r.t.Helper()
+	const why = "the agent has not reported yet what it did since the snapshot"
+	if out := r.muster("cluster", "status", "-o", "json"); !strings.Contains(out, `"agentsUnheard": 1`) {
+		r.t.Errorf("the status does not count the agent:\n%s", out)
+	}
+	if out := r.muster("cluster", "status"); !strings.Contains(out, "1 agents have not reported yet") {
+		r.t.Errorf("the status does not mention the agent:\n%s", out)
+	}
+	for _, args := range [][]string{{"change", "list", "--host", host, "-o", "wide"}, {"machine", "show", host}, {"drift", "list", host}} {
+		out := r.muster(append(args, "-O", r.site.Org, "-E", r.site.Env)...)
+		if !strings.Contains(strings.Join(strings.Fields(out), " "), why) { // tables wrap long strings
+			r.t.Errorf("muster %s does not say why the host waits:\n%s", strings.Join(args, " "), out)
+		}
+	}
+}
+
+// waitForChangeCount waits until the host has at least n changes and none is pending, and returns all changes.
+func (r *rig) waitForChangeCount(host string, n int) []model.ChangeView {
+	r.t.Helper()
+	var all []model.ChangeView
+	err := poll.Wait(r.ctx, "the changes of "+host+" to be reported", limit, func(context.Context) (bool, error) {
+		all = r.waitForChanges(host)
+		return len(all) >= n, nil
+	})
+	if err != nil {
+		r.t.Fatalf("%v: %d of %d", err, len(all), n)
+	}
+	return all
+}

@@ -1,0 +1,157 @@
+package e2e
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/muster-hq/muster/api/client"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/poll"
+	"github.com/muster-hq/muster/internal/testenv"
+	"github.com/muster-hq/muster/test/site"
+)
+
+// deployScript records when it runs in a file that all hosts share. Files beside that make it wait or fail, and one host of
+// the fifth wave chooses to fail.
+const deployScript = `#!/bin/sh
+me=$(basename "$PWD")
+echo "begin $me" >> ../runs
+while [ -e "../hold-$me" ]; do sleep 0.1; done
+if [ "$(grep -c begin ../runs)" -gt 20 ] && mkdir ../chosen 2>/dev/null; then touch "../fail-$me" "../chosen/$me"; fi
+echo "end $me" >> ../runs
+test ! -e "../fail-$me"
+`
+
+// rolloutRig is a cluster with agents that each manage a directory.
+type rolloutRig struct{ *rig }
+
+// TestRolloutKeepsItsLimitsWhenTheLeaderIsKilled installs an application on 50 hosts with the command line.
+func TestRolloutKeepsItsLimitsWhenTheLeaderIsKilled(t *testing.T) {
+	t.Parallel()
+	r := rolloutRig{startSite(t, site.Config{Nodes: 3})}
+	r.startHosts(50)
+	r.application(json.RawMessage(`{"name": "shop", "files": [{"name": "deploy", "path": "/deploy", "mode": "755"}],
+		"handlers": [{"name": "deploy", "on": ["_install"], "do": [{"action": "execute", "resource": "file://deploy"}]}]}`), map[string]string{"deploy": deployScript})
+	r.run(64, "host label tier=web -q web", "production/web49", "--yes")
+	r.run(0, "host label tier=web -q web --yes --wait", "50 of 50 hosts succeeded")
+
+	r.mark(true, "fail-web03", "hold-web12")
+	r.run(0, "host install shop -q label.tier:web -E production --batch 10% --max-failures 2", "the same on 50 hosts")
+	r.waitUntil("the third wave", func() bool { return slices.Contains(r.runs(), "begin web12") })
+	leader, err := r.site.Leader(r.ctx)
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.site.Nodes[leader].Kill()
+	r.mark(false, "hold-web12")
+	r.call(client.Op{Name: "rollouts.list", Params: r.params()}, nil)
+	r.run(3, "rollout show --wait", "stopped", "2 failed", "the limit of failed hosts (2) was reached")
+	chosen, err := os.ReadDir(r.shared("chosen"))
+	if err != nil || len(chosen) != 1 {
+		t.Fatalf("hosts that chose to fail: %v, %v", chosen, err)
+	}
+	second := chosen[0].Name()
+	r.checkStoppedAfter(second)
+	r.run(0, "rollout show", "2 failed (", "web03", second)
+
+	r.mark(false, "fail-web03", "fail-"+second)
+	before := len(r.runs())
+	r.run(0, "rollout retry --wait", "resume it")
+	if again := r.runs()[before:]; len(again) != 4 {
+		t.Errorf("the retry ran %q, want only the two failed hosts", again)
+	}
+	r.run(0, "rollout resume --wait", "50 of 50 hosts succeeded")
+	r.checkRuns(5, 50, "web03", second)
+	r.run(0, "rollout list --since yesterday --actor admin", "Install shop", "Label tier=web")
+}
+
+func (r rolloutRig) startHosts(n int) {
+	token := r.enrolToken(n)
+	for i := range n {
+		name := fmt.Sprintf("web%02d", i)
+		if _, err := r.site.StartAgent(site.AgentConfig{Host: name, TokenFile: token, Root: r.shared(name)}); err != nil {
+			r.t.Fatal(err)
+		}
+		r.waitState(name, model.HostReady)
+	}
+}
+
+func (r rolloutRig) shared(name string) string { return filepath.Join(r.dir, "hosts", name) }
+
+// mark creates or deletes files that deployScript looks for.
+func (r rolloutRig) mark(on bool, names ...string) {
+	for _, name := range names {
+		err := os.WriteFile(r.shared(name), nil, 0o600)
+		if !on {
+			err = os.Remove(r.shared(name))
+		}
+		if err != nil {
+			r.t.Fatal(err)
+		}
+	}
+}
+
+func (r rolloutRig) runs() []string {
+	text, _ := os.ReadFile(r.shared("runs")) // it is missing before the first run
+	return strings.Split(strings.TrimSpace(string(text)), "\n")
+}
+
+func (r rolloutRig) waitUntil(what string, cond func() bool) {
+	if err := poll.Wait(r.ctx, what, 3*limit, func(context.Context) (bool, error) { return cond(), nil }); err != nil {
+		r.t.Fatal(err)
+	}
+}
+
+// run runs the command muster on a living node, and checks its exit status and output.
+func (r rolloutRig) run(status int, line string, parts ...string) {
+	r.t.Helper()
+	node := r.site.Nodes[slices.IndexFunc(r.site.Nodes, (*site.Node).Running)]
+	cmd := exec.CommandContext(r.ctx, filepath.Join(testenv.Programs(r.t), "muster"), strings.Fields(line)...)
+	cmd.Env = []string{
+		"HOME=" + r.dir, "MUSTER_API=" + node.API(), "MUSTER_USER=admin", "MUSTER_PASSWORD_FILE=" + r.site.AdminPasswordFile(), "MUSTER_ORGANIZATION=" + r.site.Org,
+	}
+	out, err := cmd.CombinedOutput()
+	r.t.Logf("$ muster %s\n%s", line, out)
+	if cmd.ProcessState.ExitCode() != status || slices.ContainsFunc(parts, func(p string) bool { return !strings.Contains(string(out), p) }) {
+		r.t.Fatalf("it ended with %v; want status %d and %q", err, status, parts)
+	}
+}
+
+// checkStoppedAfter checks that no wave followed that of a host.
+func (r rolloutRig) checkStoppedAfter(host string) {
+	runs := r.runs()
+	if after := runs[slices.Index(runs, "end "+host)+1:]; len(after) > 2*4 {
+		r.t.Errorf("after the second failure, more than the rest of its wave ran: %q", after)
+	}
+}
+
+// checkRuns checks that at most batch hosts ran together, and that each ran once, or twice if it was retried.
+func (r rolloutRig) checkRuns(batch, hosts int, retried ...string) {
+	running, count := 0, map[string]int{}
+	for _, line := range r.runs() {
+		name, begins := strings.CutPrefix(line, "begin ")
+		if !begins {
+			running--
+			continue
+		}
+		count[name]++
+		if running++; running > batch {
+			r.t.Errorf("%d hosts ran together with %s", running, name)
+		}
+	}
+	for _, name := range retried {
+		count[name]--
+	}
+	for name, n := range count {
+		if n != 1 || len(count) != hosts {
+			r.t.Fatalf("%s ran %d times, as one of %d hosts", name, n, len(count))
+		}
+	}
+}

@@ -1,0 +1,176 @@
+//go:build lab
+
+package machine
+
+import (
+	"os"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"testing"
+
+	"github.com/muster-hq/muster/dispatch/wire"
+)
+
+const agentToken = "/etc/muster-agent/token"
+
+// bootWithService boots a guest that has the agent, its released unit and a token. The agent is not started.
+func (r *rig) bootWithService(hostname, token string) {
+	r.t.Helper()
+	r.boot(hostname)
+	r.guest.Put(r.t, filepath.Join(r.bin, "muster-agent"), "/usr/bin/muster-agent", 0o755)
+	r.guest.Put(r.t, "../../deploy/systemd/muster-agent.service", "/etc/systemd/system/muster-agent.service", 0o644)
+	r.write("/etc/muster-agent/agent.yaml", "bus: "+r.site.Nodes[0].BusURL())
+	r.write(agentToken, token)
+	r.sh("systemctl enable muster-agent")
+}
+
+// startService starts the agent and waits until it is connected as the given host.
+func (r *rig) startService(name string) {
+	r.t.Helper()
+	r.sh("systemctl restart muster-agent")
+	r.waitMuster([]string{"machine", "show", name, "-o", "json"}, "agentVersion")
+	r.waitMuster([]string{"host", "show", name, "-o", "wide"}, "READY")
+}
+
+func (r *rig) manyUseToken() string {
+	r.t.Helper()
+	file, err := r.site.EnrolToken(r.t.Context(), 10)
+	r.must(err)
+	text, err := os.ReadFile(file)
+	r.must(err)
+	return string(text)
+}
+
+// startUpgradable returns an enrolled guest, its binary, and a function that gives the node another binary.
+func startUpgradable(t *testing.T) (r *rig, binary string, offer func(binary string)) {
+	dir := t.TempDir()
+	r = startNode(t, "--agent-packages", dir)
+	r.bootWithService(host, r.manyUseToken())
+	r.startService(host)
+	data, err := os.ReadFile(filepath.Join(r.bin, "muster-agent"))
+	r.must(err)
+	return r, string(data), func(binary string) {
+		r.must(os.WriteFile(filepath.Join(dir, "VERSION"), []byte("2.0\n"), 0o644))
+		r.must(os.WriteFile(filepath.Join(dir, "muster-agent-linux-"+runtime.GOARCH), []byte(binary), 0o644))
+	}
+}
+
+// expectBinary checks that a binary is installed and runs, and that no other is left.
+func (r *rig) expectBinary(binary string) {
+	r.t.Helper()
+	r.expect(`sha256sum /proc/$(systemctl show -P MainPID muster-agent)/exe $(find /usr/bin -name '*muster*') | cut -c-64 | uniq`, wire.Digest([]byte(binary)))
+}
+
+func TestAgentIsUpgradedOverTheBus(t *testing.T) {
+	r, old, offer := startUpgradable(t)
+	r.contains(r.musterFails("machine", "upgrade-agent", host), "--agent-packages")
+	r.write("/root/p/DEBIAN/control", "Package: muster-agent\nVersion: 1\nArchitecture: all\nMaintainer: a\nDescription: a\n")
+	r.sh("cp --parents /usr/bin/muster-agent /root/p; dpkg-deb -Znone -b /root/p")
+	const installPackage = "dpkg -i /root/p.deb; systemctl restart muster-agent"
+	r.sh(installPackage)
+	r.install(`{"name":"a","files":[{"name":"f","path":"/etc/f"}]}`)
+
+	offer(old + "2")
+	for range 2 {
+		r.muster("machine", "upgrade-agent", host, "--wait")
+		r.expectBinary(old + "2")
+	}
+	r.expect("journalctl --sync; journalctl -u muster-agent | grep -c 'trying a new binary'; systemctl show -P NRestarts muster-agent", "1\n0")
+	r.contains(r.muster("change", "show", "1", "--host", host, "-o", "json"), "Upgrade the agent to version 2.0", `"changed": true`)
+	r.sh("rm /etc/f")
+	r.waitDrift(1)
+
+	r.sh(installPackage)
+	r.expectBinary(old)
+	r.expect("systemctl stop muster-agent; dpkg -r muster-agent >/dev/null; find /usr/bin -name '*muster*'", "")
+}
+
+func TestOldAgentContinuesWhenNewOneFails(t *testing.T) {
+	r, old, offer := startUpgradable(t)
+	const hangs = "#!/bin/sh\ntouch /root/tried; flock /var/lib/muster-agent/lock sleep 3600\n"
+	for _, c := range []struct{ binary, trial, reason string }{
+		{"no program", "2m", "exec format error"},
+		{"#!/bin/sh\necho panic: boom >&2; kill -SEGV $$\n", "2m", "panic: boom"},
+		{"#!/bin/sh\n", "2m", "exited without reaching the bus"},
+		{hangs, "1s", "did not reach the bus within 1s"},
+		{"#!/bin/sh\nexec muster-agent run --bus amqps://127.0.0.1:1\n", "2s", "did not reach the bus within 2s"},
+		{"#!/bin/sh\ncd /usr/bin; cp muster-agent x; mv x muster-agent; exec muster-agent run\n", "2m", "replaced or removed"},
+	} {
+		offer(c.binary)
+		r.contains(r.musterFails("machine", "upgrade-agent", host, "--wait", "--trial", c.trial), "the agent stays at version", c.reason)
+		r.expectBinary(old)
+	}
+
+	offer(hangs)
+	r.sh("rm -f /root/tried")
+	r.muster("machine", "upgrade-agent", host, "--trial", "1h")
+	r.waitSh("test -e /root/tried")
+	r.sh("kill -KILL $(systemctl show -P MainPID muster-agent); systemctl kill -s KILL muster-agent || true") // no time to clean up
+	r.guest.Reboot(t)
+	r.waitMuster([]string{"change", "show", "6", "--host", host, "-o", "json"}, "restarted during its trial")
+	r.expectBinary(old)
+
+	r.sh("systemctl stop muster-agent")
+	r.muster("machine", "upgrade-agent", host)
+	offer(old)
+	r.sh("rm -r /var/lib/muster-agent/contents; systemctl start muster-agent")
+	r.waitMuster([]string{"change", "show", "7", "--host", host, "-o", "json"}, "does not have this binary")
+	r.muster("machine", "upgrade-agent", host, "--wait")
+	r.contains(r.muster("host", "show", host, "-o", "wide"), "READY")
+}
+
+func TestReinstalledMachineKeepsItsHost(t *testing.T) {
+	r := startNode(t)
+	shared := r.manyUseToken()
+	r.bootWithService(host, shared)
+	r.contains(r.sh("muster-agent doctor"), "the token can enrol this machine", "not running")
+	r.musterFails("host", "show", host)
+	r.startService(host)
+	r.contains(r.sh("muster-agent doctor; muster-agent status"), "has its queue", "The agent is running")
+	r.muster("setting", "set", "word", "kept", "--host", host)
+	r.install(`{"name":"a","parameters":[{"key":"word","name":"word","value":"default"}],"files":[{"name":"f","path":"/etc/f"}]}`, "f", "${word}")
+	history := r.muster("change", "show", "0", "--host", host, "-o", "json")
+	r.guest.Close()
+	r.muster("host", "reapply", host, "a", "f")
+
+	r.bootWithService(host, shared)
+	r.contains(r.sh("! muster-agent doctor"), "muster machine reenrol web1")
+	r.contains(r.muster("machine", "reenrol", host), "/agent/install.sh")
+	token, _, _ := strings.Cut(r.muster("machine", "reenrol", host, "--token-only"), "\n")
+	r.contains(r.sh("! timeout 120 muster-agent run"), "refused", "muster machine reenrol web1") // the host has no agent now
+	r.sh("test ! -e /etc/f")
+	r.write(agentToken, token)
+	r.startService(host)
+	r.expect("cat /etc/f", "kept")
+	r.contains(r.muster("change", "show", "0", "--host", host, "-o", "json"), history)
+	r.contains(r.muster("change", "show", "1", "--host", host, "-o", "json"), "the machine was reinstalled")
+	r.contains(r.sh("! timeout 120 muster-agent run --state /root/other"), "used up")
+}
+
+func TestCopiedMachineCannotActAsTheOriginal(t *testing.T) {
+	r := startNode(t)
+	shared := r.manyUseToken()
+	r.bootWithService(host, shared)
+	r.startService(host)
+	original, originalID := r.guest, r.sh("cat /etc/machine-id")
+	r.bootWithService("web2", shared)
+	const state = "/var/lib/muster-agent"
+	r.must(os.CopyFS(r.guest.Root+state, os.DirFS(original.Root+state)))
+	for _, command := range []string{"run", "doctor"} {
+		r.contains(r.sh("! timeout 120 muster-agent "+command), "belongs to another machine", "muster enrol-token create")
+	}
+
+	r.write("/root/id", originalID)
+	r.sh("mount --bind /root/id /etc/machine-id; systemctl start muster-agent")
+	r.waitMuster([]string{"host", "show", host, "-o", "json"}, "ERROR", "two machines")
+	r.muster("host", "install", host, r.create(`{"name":"a","files":[{"name":"f","path":"/etc/f"}]}`))
+	r.contains(r.muster("change", "show", "0", "--host", host, "-o", "json"), "PENDING", "two machines")
+
+	r.sh("systemctl stop muster-agent; umount /etc/machine-id")
+	r.write(agentToken, r.manyUseToken())
+	r.startService("web2")
+	r.waitMuster([]string{"host", "show", host, "-o", "wide"}, "READY")
+	original.MustRun(t, "test", "-e", "/etc/f")
+	r.sh("test ! -e /etc/f")
+}

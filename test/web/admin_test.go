@@ -1,0 +1,311 @@
+//go:build lab
+
+package web
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/muster-hq/muster/internal/poll"
+	"github.com/muster-hq/muster/test/site"
+)
+
+// shownSecret returns the first value that the open dialog offers to copy.
+func shownSecret(p *Page) string {
+	const code = `document.querySelector("dialog .field code")`
+	p.Wait(code)
+	return p.Eval(code + ".textContent")
+}
+
+// submit sends the form of the open dialog, and waits until that has closed.
+func submit(p *Page) {
+	p.t.Helper()
+	p.Click("css:dialog .form-footer .primary")
+	p.Wait(`!document.querySelector("dialog form")`)
+}
+
+// inspect checks the accessibility of the screen, and takes its pictures.
+func inspect(p *Page, name string) {
+	p.t.Helper()
+	p.Axe()
+	p.Screenshots(name)
+}
+
+func TestPeopleAreInvitedAndMovedBetweenGroups(t *testing.T) {
+	s := lab.Organization(t, "People")
+	guest := lab.Organization(t, "Guests").NewUser("guest", "{O}/groups/users")
+	s = s.NewUser("manager", "{O}/groups/admin") // administrators of the site add people without an invitation
+	p := s.Open("{O}/people")
+	p.Click("Add person")
+	p.Fill("User name", "guest")
+	p.Fill("Environment", "Production")
+	submit(p)
+	p.See("Their answer")
+
+	g := guest.Open("/account")
+	g.See("People / Production", "This session")
+	inspect(g, "account")
+	g.Click("Accept")
+	submit(g)
+	p.See("No invitation is open.")
+
+	p.Click("guest in readonly, Production")
+	submit(p)
+	p.Click("guest in users, Production")
+	submit(p)
+	if strings.Contains(s.Do("GET", "{E}/groups/users", nil), "guest") || !strings.Contains(s.Do("GET", "{E}/groups/readonly", nil), "guest") {
+		t.Errorf("groups: %s", s.Do("GET", "{O}/groups/tree", nil))
+	}
+	inspect(p, "people")
+
+	g.Click("Turn on")
+	g.Click("Show secret")
+	g.See("needs your password")
+	g.Fill("Your password", guest.Password)
+	g.Click("Show secret")
+	g.Fill("One-time code", "12345")
+	g.Click("css:dialog .primary")
+	g.Wait(`document.querySelector("dialog .notice.error")`)
+	g.Click("Close")
+	g.Click("Change password")
+	g.Fill("Your password", guest.Password)
+	guest.Password = "another password"
+	g.Fill("New password", guest.Password)
+	g.Click("css:dialog .primary")
+	g.See("Your password is changed.")
+	guest.Do("GET", "/account", nil)
+}
+
+func TestNewKeyIsShownOnceAndAudited(t *testing.T) {
+	s := lab.Organization(t, "Keys")
+	p := s.Open("{O}/keys")
+	p.Click("Add key")
+	p.Fill("Name", "deploy")
+	submit(p)
+	token := shownSecret(p)
+	p.Click("Done")
+	p.See("deploy")
+	if len(token) < 20 || strings.Contains(p.Eval("document.body.outerHTML + JSON.stringify(localStorage)"), token) {
+		t.Errorf("the token %q is too short, or still in the page", token)
+	}
+	p.Click("Create token")
+	submit(p)
+	p.Click("Done")
+	p.See("0 of 1")
+	inspect(p, "keys")
+	p.Click("Revoke")
+	submit(p)
+	p.Gone("0 of 1")
+
+	p.Visit("{O}/quota")
+	p.Click("Edit organization")
+	p.Fill("Description", "The shop")
+	submit(p)
+	p.Click("Edit quota")
+	p.Fill("Hosts", "7")
+	submit(p)
+	p.See("The shop", "0 of 7")
+	inspect(p, "organization")
+
+	p.Visit("{O}/audit")
+	p.See("applicationkeys.create")
+	p.Fill("Filter records", "action:organizations.update")
+	p.Gone("applicationkeys.create")
+	p.Click("css:.record summary")
+	p.See("Before", "The shop")
+	inspect(p, "audit")
+}
+
+func TestJobShowsItsNextRunsAndKeepsTheEditOfAnotherUser(t *testing.T) {
+	s := lab.Organization(t, "Jobs")
+	s.Do("POST", "{E}/hosts/", `{"name": "web1"}`)
+	p := s.Open("{O}/jobs")
+	p.Click("Add job")
+	p.Fill("Name", "cleanup")
+	p.Fill("Action", "Delete host")
+	p.Fill("Environment", "Production")
+	p.Fill("Host", "web1")
+	p.Fill("Cron expression", "0 3 * * mon")
+	p.Fill("Date", "2099-01-01T00:00:00Z")
+	p.See("5 January 2099", "2 February 2099")
+	inspect(p, "job")
+	submit(p)
+
+	p.Click("Edit")
+	p.See("Plan:")
+	s.Do("PUT", "{O}/jobs/cleanup", `{"description": "theirs"}`)
+	p.Fill("Cron expression", "0 4 * * mon")
+	p.See("Somebody else has changed this.")
+	submit(p)
+	p.See("theirs", "0 4 * * mon")
+	p.Click("Run now")
+	submit(p)
+	s.WaitFor("{E}/hosts/", `"count":0`)
+	p.Visit("{O}/jobs")
+	inspect(p, "jobs")
+}
+
+func TestJobOnASelectionIsCreatedEditedAndRun(t *testing.T) {
+	s := lab.Organization(t, "Selections")
+	s.Do("POST", "{E}/hosts/", `{"name": "web1"}`)
+	p := s.Open("{O}/jobs")
+	p.Click("Add job")
+	p.Fill("Name", "tier")
+	p.Fill("Runs on", "The hosts of a selector")
+	p.Fill("Selector", "name:web*")
+	p.Fill("Action", "Set or remove labels")
+	p.Fill("Argument labels", `{"tier": "web"}`)
+	p.Fill("Batch", "1")
+	submit(p)
+
+	p.Click("Edit")
+	p.Fill("Max failures", "2")
+	submit(p)
+	s.WaitFor("{O}/jobs/tier", `"maxFailures":2`)
+	p.Click("Run now")
+	submit(p)
+	s.WaitFor("{E}/hosts/web1", `"tier":"web"`)
+	p.Visit("{O}/jobs")
+	p.See("Succeeded")
+}
+
+func TestSiteIsAdministeredInTheBrowser(t *testing.T) {
+	credentials := filepath.Join(t.TempDir(), "s3-credentials")
+	if err := os.WriteFile(credentials, []byte("aws_access_key_id = a\naws_secret_access_key = b\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	s, nodes := lab.Site(t, site.Config{Nodes: 3, Args: []string{"--open-registration", "--webhook-allow", "127.0.0.0/8",
+		"--backup-url", "http://127.0.0.1:1/nobody-listens", "--backup-credentials-file", credentials}})
+	s.CreateOrganization("acme")
+	register(s, nodes)
+	p := s.Open("/users")
+	p.See("visitor@example.org")
+	inspect(p, "users")
+	p.Click("visitor")
+	p.See("Sessions")
+	inspect(p, "user")
+	p.Click("Delete")
+	submit(p)
+	p.Gone("visitor@example.org")
+	p.Click("Add user")
+	p.Fill("User name", "second")
+	p.Fill("Password", "a long password")
+	p.Fill("Mail address", "second@example.org")
+	submit(p)
+	p.See("second@example.org")
+
+	deliverTests(p)
+	copyOrganization(p)
+
+	p.Visit("/cluster")
+	p.See("1 of 3 voters", "between nodes")
+	p.Click("Add node")
+	submit(p)
+	p.See("muster server --join")
+	p.Click("Done")
+	p.Allow("was loaded over an insecure connection") // said of each download without TLS
+	p.Click("Save snapshot")
+	p.See("can only be restored with the cluster's keys")
+	submit(p)
+	p.See("Snapshots on n", "Backups in S3", "No backup yet", "The backup to S3 failed at", "connection refused", "n2: info")
+	p.Click("Change level")
+	submit(p)
+	p.See("n1: debug, until", "n2: debug, until", "n3: debug, until")
+	p.Click("Save bundle")
+	p.See("This takes about 5 seconds")
+	submit(p)
+	inspect(p, "cluster")
+}
+
+func register(s *Server, nodes *site.Site) {
+	p := s.Browser()
+	p.Go("/")
+	p.Click("Create an account")
+	p.Fill("Mail address", "visitor@example.org")
+	p.Fill("User name", "visitor")
+	p.Fill("Password", "a long password")
+	inspect(p, "register")
+	p.Click("Create account")
+	p.See("Confirm your account")
+	token := regexp.MustCompile(`waits for its confirmation.*token(?:=|":)"?([^"\s]+)`)
+	var found [][]byte
+	poll.Until(s.t, "the token in the log", func() bool {
+		log, _ := os.ReadFile(nodes.Nodes[0].Log)
+		found = token.FindSubmatch(log)
+		return found != nil
+	})
+	p.Fill("Token", string(found[1]))
+	p.Click("Confirm")
+	p.See("You can now sign in as visitor.")
+}
+
+// deliverTests adds a webhook and a channel, and sends a test by each.
+func deliverTests(p *Page) {
+	receiver := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path != "/chat" {
+			w.WriteHeader(http.StatusTeapot)
+		}
+	}))
+	defer receiver.Close()
+	p.Visit("{O}/webhooks")
+	p.Click("Add webhook")
+	p.Fill("Name", "deploys")
+	p.Click("HTTP")
+	p.Fill("Server", "127.0.0.1")
+	p.Fill("Port", strings.TrimPrefix(receiver.URL, "http://127.0.0.1:"))
+	submit(p)
+	p.Click("Send test")
+	submit(p)
+	p.See("status 418", "Failed")
+	inspect(p, "webhook")
+
+	p.Visit("{O}/channels")
+	p.Click("Add channel")
+	p.Fill("Name", "operators")
+	p.Fill("Or the URL", receiver.URL+"/chat")
+	submit(p)
+	p.Click("Edit") // keeps the destination, which the page cannot read
+	p.Click("Repaired drift")
+	submit(p)
+	p.Click("Send test")
+	submit(p)
+	p.See("Repaired drift", "Succeeded")
+	p.Visit("{O}/channels")
+	inspect(p, "channels")
+}
+
+// copyOrganization imports the file that the page has exported.
+func copyOrganization(p *Page) {
+	p.Eval(`(URL.createObjectURL = (blob) => ((window.saved = blob), "#"), HTMLAnchorElement.prototype.click = () => {}, true)`)
+	p.Visit("{O}/quota")
+	p.Click("Export")
+	submit(p)
+	p.Eval("delete HTMLAnchorElement.prototype.click")
+	p.Click("Import")
+	p.Fill("Name", "copy")
+	p.Eval(`((files) => {
+		files.items.add(new File([saved], "acme.muster"));
+		document.querySelector("[type=file]").files = files.files;
+	})(new DataTransfer())`)
+	submit(p)
+	p.See("Imported copy", "deploys")
+	p.Go("/organizations")
+	p.See("copy", "Storage")
+	inspect(p, "organizations")
+}
+
+func TestAPIDocumentationNeedsNoSession(t *testing.T) {
+	p := lab.Organization(t, "Documentation").Browser()
+	p.Go("/api/docs")
+	p.See("hosts.create")
+	p.Fill("Filter operations", "jobs.create")
+	p.See("1 operation below")
+	p.Click("css:summary")
+	p.See(`"cron": "text"`, "dry_run")
+	inspect(p, "documentation")
+}

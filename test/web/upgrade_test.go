@@ -1,0 +1,100 @@
+//go:build lab
+
+package web
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"testing"
+
+	"github.com/muster-hq/muster/internal/freeport"
+	"github.com/muster-hq/muster/test/site"
+)
+
+// otherBuild returns a copy of the server in which one embedded file differs, so its interface has another digest.
+func otherBuild(t *testing.T, program string) string {
+	t.Helper()
+	content, err := os.ReadFile(program)
+	must(t, err)
+	other := filepath.Join(t.TempDir(), "muster")
+	must(t, os.WriteFile(other, bytes.ReplaceAll(content, []byte("keeps your drafts."), []byte("keeps your drafts!")), 0o755))
+	return other
+}
+
+// startBalancer starts an HAProxy that sends each request to the next node, and returns its URL.
+func startBalancer(t *testing.T, nodes *site.Site) string {
+	t.Helper()
+	program, err := exec.LookPath("haproxy")
+	if err != nil {
+		t.Skip("there is no HAProxy: apt-get install haproxy")
+	}
+	ports, err := freeport.Take("127.0.0.1", 1)
+	must(t, err)
+	address := fmt.Sprintf("127.0.0.1:%d", ports[0])
+	config := `global
+  maxconn 200
+listen web
+  mode http
+  bind ` + address + `
+  balance roundrobin
+  retries 5
+  option redispatch 1
+  timeout connect 10s
+  timeout client 6m
+  timeout server 6m
+`
+	for i, node := range nodes.Nodes {
+		config += fmt.Sprintf("  server n%d %s\n", i, node.HTTP)
+	}
+	file := filepath.Join(t.TempDir(), "haproxy.cfg")
+	must(t, os.WriteFile(file, []byte(config), 0o600))
+	balancer := site.NewProcess("haproxy", file+".log", program, "-db", "-f", file)
+	must(t, balancer.Start())
+	t.Cleanup(balancer.Kill)
+	waitForListener(t, address)
+	return "http://" + address
+}
+
+func TestRollingUpgradeKeepsPositionAndDraft(t *testing.T) {
+	t.Parallel()
+	old := filepath.Join(lab.Bin(t), "muster")
+	next, installed := otherBuild(t, old), filepath.Join(t.TempDir(), "muster")
+	must(t, os.Symlink(old, installed))
+	s, nodes := lab.Site(t, site.Config{Args: []string{"--ui-dir="}, Place: func(int) site.Place { return site.Place{Bin: filepath.Dir(installed)} }})
+	must(t, nodes.WaitVoters(t.Context(), 3))
+	s.URL = startBalancer(t, nodes)
+	s.CreateOrganization("Upgraded")
+	s.Do("POST", "{O}/applications/", shopApplication)
+	must(t, os.Remove(installed))
+	must(t, os.Symlink(next, installed))
+
+	// One user types all the time and reloads while the versions are mixed. The other needs a new screen when the old version is gone.
+	busy, idle := s.Open("{O}/applications/web/files?file=key"), s.Open("{O}/applications/web/files?file=key")
+	for _, p := range []*Page{busy, idle} {
+		p.Allow("Failed to load resource", "Failed to fetch", "Refused to apply style")
+		p.Fill("Template", "my draft")
+	}
+	oldVersion := idle.Eval("document.body.dataset.main")
+	for i, node := range nodes.Nodes {
+		must(t, node.Stop())
+		must(t, node.Start())
+		must(t, nodes.WaitReady(t.Context(), i))
+		draft := fmt.Sprint("my draft ", i)
+		busy.Fill("Template", draft)
+		busy.Wait(call("JSON.stringify(localStorage).includes", draft))
+		busy.Eval("(window.before = setTimeout(() => location.reload(), 100))")
+		busy.Wait(`!window.before && !probe.text().includes("Being updated") && ` + call("probe.text().includes", draft))
+	}
+
+	idle.Eval(`addEventListener("pagehide", () => (sessionStorage.lastText = probe.text()))`)
+	idle.Click("Handlers")
+	idle.See("When port changes")
+	idle.Wait(`sessionStorage.lastText.includes("Being updated") && !` + call("document.body.dataset.main.includes", oldVersion))
+	idle.Go("{O}/applications/web/files?file=key")
+	idle.See("my draft")
+	busy.Click("Save and apply")
+	s.WaitFor("{O}/applications/web/files/key/content", "my draft 2")
+}
