@@ -14,14 +14,12 @@ import (
 	"golang.org/x/term"
 
 	"github.com/muster-hq/muster/api/spec"
-	"github.com/muster-hq/muster/internal/loglines"
 )
 
 // nodeLog is the log of a process. Its level can change, and it keeps its recent lines for debug bundles. It is safe for concurrent use.
 type nodeLog struct {
 	log    *slog.Logger
 	level  slog.LevelVar
-	lines  *loglines.Writer // nil on a terminal
 	recent recentLines
 
 	mu         sync.Mutex
@@ -30,7 +28,7 @@ type nodeLog struct {
 	timer      *time.Timer // nil while the configured level is in use
 }
 
-// newNodeLog logs text to a terminal, else JSON. JSON lines are buffered: call close at the end.
+// newNodeLog logs text to a terminal, else JSON. Call close at the end.
 func newNodeLog(w io.Writer, level string) (*nodeLog, error) {
 	l := &nodeLog{}
 	if err := l.configure(level); err != nil {
@@ -41,8 +39,7 @@ func newNodeLog(w io.Writer, level string) (*nodeLog, error) {
 		l.log = slog.New(slog.NewMultiHandler(slog.NewTextHandler(w, opts), slog.NewJSONHandler(&l.recent, opts)))
 		return l, nil
 	}
-	l.lines = loglines.New(w)
-	l.log = slog.New(l.lines.Handler(slog.NewJSONHandler(io.MultiWriter(&l.recent, l.lines), opts)))
+	l.log = slog.New(slog.NewJSONHandler(io.MultiWriter(&l.recent, w), opts))
 	return l, nil
 }
 
@@ -51,9 +48,6 @@ func (l *nodeLog) close() {
 	defer l.mu.Unlock()
 	if l.timer != nil {
 		l.timer.Stop()
-	}
-	if l.lines != nil {
-		_ = l.lines.Flush() // there is nowhere left to report an error of the log itself
 	}
 }
 
