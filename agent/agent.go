@@ -135,7 +135,7 @@ type Agent struct {
 // Open reads the state directory and returns an agent that does nothing until Run.
 func Open(o Options) (*Agent, error) {
 	if o.Identity.Agent == "" || len(o.Identity.Keys.Signing) != ed25519.PublicKeySize || len(o.Key) != ed25519.PrivateKeySize {
-		return nil, errors.New("the agent's identity is incomplete: enrol it first")
+		return nil, errors.New("the agent's identity is incomplete: enroll it first")
 	}
 	a := &Agent{
 		log: o.Log, identity: o.Identity, access: o.Access, version: o.Version, started: time.Now(),
@@ -377,8 +377,8 @@ func (a *Agent) handleOrder(o wire.Order) error {
 	}
 	a.clock.advance(o.Epoch, o.Issued)
 	if a.journal.Known(o.ID) {
-		if o.Cancel && !a.journal.Cancelled(o.ID) {
-			log.Info("the order was cancelled; its remaining steps are skipped")
+		if o.Cancel && !a.journal.Canceled(o.ID) {
+			log.Info("the order was canceled; its remaining steps are skipped")
 			if err := a.journal.Cancel(o.ID); err != nil {
 				log.Error("could not journal a cancellation; it will be delivered again", "error", err)
 				return fmt.Errorf("cancel order %s: %w", o.ID, err)

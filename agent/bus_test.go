@@ -17,13 +17,13 @@ import (
 	"github.com/muster-hq/muster/internal/poll"
 )
 
-// startAgent enrols an agent over the bus and runs it until the test ends.
+// startAgent enrolls an agent over the bus and runs it until the test ends.
 func startAgent(t *testing.T, o *agenttest.Orchestrator, c resource.Collection) *Agent {
 	t.Helper()
 	dir := t.TempDir()
 	s := openState(t, dir)
 	log := slog.New(slog.DiscardHandler)
-	if err := Enrol(t.Context(), s, EnrolOptions{Log: log, URLs: []string{o.URL}, Token: o.Token, Name: "web1"}); err != nil {
+	if err := Enroll(t.Context(), s, EnrollOptions{Log: log, URLs: []string{o.URL}, Token: o.Token, Name: "web1"}); err != nil {
 		t.Fatal(err)
 	}
 	a, err := Open(Options{Log: log, State: dir, Identity: *s.Identity, Key: s.Key, Collections: []resource.Collection{c}})

@@ -8,11 +8,11 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 )
 
-const interruptedText = "interrupted: the agent stopped while this ran, and the change was cancelled since; check the machine before you retry it"
+const interruptedText = "interrupted: the agent stopped while this ran, and the change was canceled since; check the machine before you retry it"
 
-// cancelled fills in the result of a step of a cancelled order that was running when the agent died. It checks the step, but does not
+// canceled fills in the result of a step of a canceled order that was running when the agent died. It checks the step, but does not
 // repeat it.
-func cancelled(ctx context.Context, call caller, s step, begun *journal.Begun, r *wire.StepResult) {
+func canceled(ctx context.Context, call caller, s step, begun *journal.Begun, r *wire.StepResult) {
 	took, err := false, error(nil)
 	if s.Verb == wire.VerbAct {
 		took, err = call.done(ctx, s.Resource, resource.Action{Verb: s.Action, Args: s.Args}, begun.At)
@@ -25,7 +25,7 @@ func cancelled(ctx context.Context, call caller, s step, begun *journal.Begun, r
 	case err == nil && took:
 		r.Changed = true
 	case err == nil && s.Verb == wire.VerbAct:
-		r.Status, r.Error = wire.StatusSkipped, "cancelled: it had no effect yet"
+		r.Status, r.Error = wire.StatusSkipped, "canceled: it had no effect yet"
 	default:
 		r.Status, r.Error = wire.StatusInterrupted, interruptedText
 	}

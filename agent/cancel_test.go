@@ -26,7 +26,7 @@ func blockActions(c *FakeCollection) (entered chan string, gate chan struct{}) {
 	return entered, gate
 }
 
-func (s *testAgent) checkCancelled(id string, acts int) {
+func (s *testAgent) checkCanceled(id string, acts int) {
 	s.t.Helper()
 	var out map[int]wire.StepResult
 	poll.Until(s.t, "all replies", func() bool { out = s.outcome(id); return len(out) == 3 })
@@ -61,10 +61,10 @@ func TestCancelFinishesRunningStepAndSkipsTheRest(t *testing.T) {
 	s.send(cancelOf(o))
 	s.send(o) // a late copy does not undo the cancellation
 	close(gate)
-	s.checkCancelled(o.ID, 1)
+	s.checkCanceled(o.ID, 1)
 	s.send(cancelOf(o))
 	s.send(o)
-	s.checkCancelled(o.ID, 1)
+	s.checkCanceled(o.ID, 1)
 	// The next change is not affected.
 	next := s.order(2, act("files", "/3", "run"))
 	s.send(next)
@@ -79,9 +79,9 @@ func TestCancelArrivesBeforeOrder(t *testing.T) {
 	s.start()
 	o := s.order(1, act("files", "/0", "run"), act("files", "/1", "run"), act("files", "/2", "run"))
 	s.send(cancelOf(o))
-	s.checkCancelled(o.ID, 0)
+	s.checkCanceled(o.ID, 0)
 	s.send(o)
-	s.checkCancelled(o.ID, 0)
+	s.checkCanceled(o.ID, 0)
 }
 
 func TestCancelSurvivesRestart(t *testing.T) {
@@ -98,7 +98,7 @@ func TestCancelSurvivesRestart(t *testing.T) {
 	close(gate)
 	<-stopped
 	s.start()
-	s.checkCancelled(o.ID, 1)
+	s.checkCanceled(o.ID, 1)
 }
 
 // TestCancelEndsWaitForContents cancels an order that cannot begin, since its catalog has not arrived.
@@ -111,5 +111,5 @@ func TestCancelEndsWaitForContents(t *testing.T) {
 	s.send(o)
 	poll.Until(t, "the request", func() bool { return s.publisher.lastFetch() != nil })
 	s.send(cancelOf(o))
-	s.checkCancelled(o.ID, 0)
+	s.checkCanceled(o.ID, 0)
 }

@@ -18,7 +18,7 @@ const (
 	redeliveryDelay = 5 * time.Second
 )
 
-// errConsumerClosed ends a connection whose consumer was cancelled by the broker.
+// errConsumerClosed ends a connection whose consumer was canceled by the broker.
 var errConsumerClosed = errors.New("the bus stopped delivering orders")
 
 // Connect keeps the agent connected to one of urls until ctx ends, then sends a last heartbeat that it is

@@ -135,7 +135,7 @@ func (c *contents) wake() {
 	c.signal()
 }
 
-// changed returns a channel that is closed when something arrives, or an order is closed or cancelled.
+// changed returns a channel that is closed when something arrives, or an order is closed or canceled.
 func (c *contents) changed() <-chan struct{} {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -30,28 +30,28 @@ const (
 
 // DiagnoseOptions configures Diagnose.
 type DiagnoseOptions struct {
-	EnrolOptions               // Token, Name and Facts are only used before the enrolment
-	State        string        // the state directory
-	Root         string        // the directory that the agent is confined to, or ""
-	Identity     *Identity     // nil before the enrolment
-	Timeout      time.Duration // of each stage
-	Now          func() time.Time
+	EnrollOptions               // Token, Name and Facts are only used before the enrollment
+	State         string        // the state directory
+	Root          string        // the directory that the agent is confined to, or ""
+	Identity      *Identity     // nil before the enrollment
+	Timeout       time.Duration // of each stage
+	Now           func() time.Time
 }
 
-// Diagnose tests each stage of the connection to each address of the bus. It enrols nothing, takes no order and sends
+// Diagnose tests each stage of the connection to each address of the bus. It enrolls nothing, takes no order and sends
 // no heartbeat, so an agent may be running. An error means that the configuration or the state is invalid.
 func Diagnose(ctx context.Context, o DiagnoseOptions) ([]bus.Check, error) {
 	cfg := bus.Config{URLs: o.URLs, Proxy: o.Proxy, Timeout: o.Timeout, Name: "muster-agent doctor"}
 	d := bus.Diagnosis{Now: o.Now}
 	switch id := o.Identity; {
 	case id == nil && o.Token.ID == "":
-		d.Unknown = "This machine needs a token to trust the bus and to log in. Write that of muster enrol-token create --token-only to a file, and name it with --token-file."
+		d.Unknown = "This machine needs a token to trust the bus and to log in. Write that of muster enroll-token create --token-only to a file, and name it with --token-file."
 	case id == nil:
 		if o.Token.CA != "" {
 			cfg.TLS = (&bus.Pin{Digest: o.Token.CA}).Config()
 		}
-		cfg.Login, d.Permission = tokenLogin(o.Token, o.Now), o.mayEnrol
-		d.Unknown = "The token may be deleted, or of another cluster. Get a new one with: muster enrol-token create"
+		cfg.Login, d.Permission = tokenLogin(o.Token, o.Now), o.mayEnroll
+		d.Unknown = "The token may be deleted, or of another cluster. Get a new one with: muster enroll-token create"
 		if o.Token.IsDiscovery() {
 			d.Unknown = "Discovery may be off, or its name misspelled. Compare the settings with: muster environment discovery"
 		}
@@ -69,8 +69,8 @@ func Diagnose(ctx context.Context, o DiagnoseOptions) ([]bus.Check, error) {
 			return nil, err
 		}
 		cfg.Login, d.Permission = o.login, o.mayWork
-		d.Unknown = "The host may be deleted, forgotten or enrolled again. Paste the line from muster enrol-token create, " +
-			"or if the host still has a machine, from: " + id.reenrolCommand()
+		d.Unknown = "The host may be deleted, forgotten or enrolled again. Paste the line from muster enroll-token create, " +
+			"or if the host still has a machine, from: " + id.reenrollCommand()
 	}
 	conn, err := bus.New(cfg)
 	if err != nil {
@@ -116,25 +116,25 @@ func (o DiagnoseOptions) mayWork(ctx context.Context, s *bus.Session) bus.Check 
 	return bus.Passed("the agent has its queue and may report")
 }
 
-// mayEnrol asks the orchestrator whether it would enrol this machine, with keys that are not kept.
-func (o DiagnoseOptions) mayEnrol(ctx context.Context, session *bus.Session) bus.Check {
+// mayEnroll asks the orchestrator whether it would enroll this machine, with keys that are not kept.
+func (o DiagnoseOptions) mayEnroll(ctx context.Context, session *bus.Session) bus.Check {
 	var s State
 	_, s.Key, _ = ed25519.GenerateKey(rand.Reader) // rand.Reader never fails
 	s.sealing = sealingKeys{}.next(0)
 	o.again = true
-	_, err := requestMembership(ctx, &s, o.EnrolOptions, session)
+	_, err := requestMembership(ctx, &s, o.EnrollOptions, session)
 	var refused *RefusedError
 	switch {
 	case errors.As(err, new(notYetError)), errors.As(err, new(*otherKeyError)):
 		return bus.Failed(err, "Compare the settings with: muster environment discovery")
 	case !errors.As(err, &refused):
-		return denied(fmt.Errorf("ask for the enrolment: %w", err))
+		return denied(fmt.Errorf("ask for the enrollment: %w", err))
 	case !refused.deleted:
 		return bus.Failed(errors.New("the orchestrator would refuse this machine"), refused.Reason)
 	case o.Token.IsDiscovery():
 		return bus.Passed("this machine may ask to be accepted")
 	}
-	return bus.Passed("the token can enrol this machine")
+	return bus.Passed("the token can enroll this machine")
 }
 
 func denied(err error) bus.Check {

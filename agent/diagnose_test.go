@@ -64,8 +64,8 @@ func (p *faultyPolicy) Authenticate(ctx context.Context, user, password string) 
 
 func (*faultyPolicy) Deleted(context.Context, bus.Identity) bool { return false }
 
-// enrolForDiagnosis enrols a machine and returns the options that test it.
-func enrolForDiagnosis(t *testing.T, o *agenttest.Orchestrator, url, proxy string) (*State, DiagnoseOptions) {
+// enrollForDiagnosis enrolls a machine and returns the options that test it.
+func enrollForDiagnosis(t *testing.T, o *agenttest.Orchestrator, url, proxy string) (*State, DiagnoseOptions) {
 	t.Helper()
 	s, err := OpenState(t.TempDir())
 	if err != nil {
@@ -74,11 +74,11 @@ func enrolForDiagnosis(t *testing.T, o *agenttest.Orchestrator, url, proxy strin
 	t.Cleanup(func() { s.Close() })
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	e := EnrolOptions{Log: slog.New(slog.DiscardHandler), URLs: []string{url}, Proxy: proxy, Token: o.Token, Name: "web1"}
-	if err := Enrol(ctx, s, e); err != nil {
+	e := EnrollOptions{Log: slog.New(slog.DiscardHandler), URLs: []string{url}, Proxy: proxy, Token: o.Token, Name: "web1"}
+	if err := Enroll(ctx, s, e); err != nil {
 		t.Fatal(err)
 	}
-	return s, DiagnoseOptions{EnrolOptions: e, State: s.Dir, Identity: s.Identity, Timeout: time.Minute, Now: time.Now}
+	return s, DiagnoseOptions{EnrollOptions: e, State: s.Dir, Identity: s.Identity, Timeout: time.Minute, Now: time.Now}
 }
 
 // firstFailure returns the failed check, or a zero one if the last check has passed.
@@ -133,16 +133,16 @@ func TestDiagnosisNamesTheStageThatFails(t *testing.T) {
 		"clock by years":   {func(s *setup) { s.Now = clockAhead(-20_000 * time.Hour) }, "TLS", "timedatectl"},
 		"clock by hours":   {func(s *setup) { s.Now = clockAhead(450 * time.Minute) }, "login", "the clocks differ by 7h"},
 		"wrong scheme":     {func(s *setup) { s.URLs[0] = strings.Replace(s.o.URL, "amqps", "amqp", 1) }, "login", "5671 with amqps://"},
-		"deleted token":    {func(s *setup) { s.Identity, s.Token.ID = nil, "other" }, "login", "muster enrol-token create"},
-		"deleted agent":    {func(s *setup) { s.policy.unknown.Store(true) }, "login", `muster machine reenrol "web1"`},
+		"deleted token":    {func(s *setup) { s.Identity, s.Token.ID = nil, "other" }, "login", "muster enroll-token create"},
+		"deleted agent":    {func(s *setup) { s.policy.unknown.Store(true) }, "login", `muster machine reenroll "web1"`},
 		"no rights":        {func(s *setup) { s.policy.noRights.Store(true) }, "permission", "denies the agent's rights"},
-		"used token":       {func(s *setup) { s.Identity = nil; s.o.RefuseEnrolments("used up") }, "permission", "used up"},
+		"used token":       {func(s *setup) { s.Identity = nil; s.o.RefuseEnrollments("used up") }, "permission", "used up"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := &setup{t: t}
 			s.o = agenttest.Start(t, func(c *hub.Config) { s.policy.Authenticator, c.Auth = c.Auth, &s.policy })
 			s.proxy = startProxy(t, s.o.URL)
-			_, s.DiagnoseOptions = enrolForDiagnosis(t, s.o, s.o.URL, bus.ProxyNone)
+			_, s.DiagnoseOptions = enrollForDiagnosis(t, s.o, s.o.URL, bus.ProxyNone)
 			c.cause(s)
 			if got := firstFailure(t, s.DiagnoseOptions); got.Name != c.stage || !strings.Contains(got.Detail+got.Advice, c.text) {
 				t.Errorf("got %+v, want stage %q with %q", got, c.stage, c.text)
@@ -158,7 +158,7 @@ func TestDiagnosisNamesTheStageThatFails(t *testing.T) {
 func TestAgentBehindProxyConnectsAfterDiagnosisWithFastClock(t *testing.T) {
 	t.Parallel()
 	o := agenttest.Start(t)
-	s, d := enrolForDiagnosis(t, o, "amqps://bus.invalid", "http://u:s3cret@"+startProxy(t, o.URL))
+	s, d := enrollForDiagnosis(t, o, "amqps://bus.invalid", "http://u:s3cret@"+startProxy(t, o.URL))
 	d.Now = clockAhead(2 * time.Hour)
 	if got := firstFailure(t, d); got.Name != "" {
 		t.Fatal(got)

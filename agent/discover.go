@@ -34,14 +34,14 @@ const (
 type Discovery struct {
 	Name  string // ORGANIZATION/ENVIRONMENT
 	Trust string // the fingerprint of the CA and the organization, or TrustFirstUse
-	// Waiting is called with a line for people after each request that did not enrol the machine. It may be nil.
+	// Waiting is called with a line for people after each request that did not enroll the machine. It may be nil.
 	Waiting func(status string)
 	// Interval replaces the first pause between requests, 10 seconds.
 	Interval time.Duration
 }
 
 // Token returns the token for asking. If trusted is false, the machine has not met its cluster yet. An error says what is invalid.
-func (d Discovery) Token(stateDir string) (token wire.EnrolToken, trusted bool, err error) {
+func (d Discovery) Token(stateDir string) (token wire.EnrollToken, trusted bool, err error) {
 	token = wire.DiscoveryToken(d.Name)
 	if token.Organization == "" || token.Environment == "" || strings.Contains(token.Environment, "/") {
 		return token, false, fmt.Errorf("discover: give ORGANIZATION/ENVIRONMENT, not %q", d.Name)
@@ -92,12 +92,12 @@ func (*otherKeyError) Error() string {
 
 // Discover asks to join an environment until the machine is accepted, and stores its identity in s. It is not connected between its
 // requests. o.Token is ignored. It returns an error if d is invalid, if ctx ends, or a *RefusedError.
-func Discover(ctx context.Context, s *State, o EnrolOptions, d Discovery) error {
+func Discover(ctx context.Context, s *State, o EnrollOptions, d Discovery) error {
 	first := askInterval
 	if d.Interval > 0 {
 		first = d.Interval
 	}
-	if _, err := bus.New(s.enrolConfig(o, &bus.Pin{})); err != nil {
+	if _, err := bus.New(s.enrollConfig(o, &bus.Pin{})); err != nil {
 		return err
 	}
 	last := ""
@@ -145,7 +145,7 @@ func (s *State) waitingStatus(name string, err error) string {
 }
 
 // meet asks the bus for its CA and the organization for its key, and stores both. It returns the token that trusts them.
-func (s *State) meet(ctx context.Context, o EnrolOptions, name string) (wire.EnrolToken, error) {
+func (s *State) meet(ctx context.Context, o EnrollOptions, name string) (wire.EnrollToken, error) {
 	var errs []error
 	for _, p := range []*bus.Pin{{}, {Learn: true}} { // a broker with a certificate of the system's CAs, or else a hub
 		var other *otherKeyError
@@ -161,10 +161,10 @@ func (s *State) meet(ctx context.Context, o EnrolOptions, name string) (wire.Enr
 }
 
 // ask connects once and asks to join. It stores the identity if the machine was accepted.
-func (s *State) ask(ctx context.Context, o EnrolOptions, pinned *bus.Pin) error {
+func (s *State) ask(ctx context.Context, o EnrollOptions, pinned *bus.Pin) error {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	conn, err := bus.New(s.enrolConfig(o, pinned))
+	conn, err := bus.New(s.enrollConfig(o, pinned))
 	if err != nil {
 		return err
 	}

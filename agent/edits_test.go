@@ -85,7 +85,7 @@ func withEditRig(t *testing.T, test func(r *editRig)) {
 			"parameters": [{"name": "v", "key": "v", "value": "0"}]}`)
 		w.Content(w.AppID, "conf", "conf\n")
 		w.Do(w.PutTree(w.AppID, "a", "1"))
-		w.HostID = w.Enrol("a1", "h1")
+		w.HostID = w.Enroll("a1", "h1")
 		w.At = w.Owner(model.LevelHost, w.HostID)
 		w.Online(true)
 		test(r)

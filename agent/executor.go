@@ -124,7 +124,7 @@ func (a *Agent) execute(ctx context.Context, p journal.Progress, holding func())
 	return ex.finish(ctx)
 }
 
-// load waits until all catalogs and contents of the order are there. It returns without steps if the order is cancelled or closed before.
+// load waits until all catalogs and contents of the order are there. It returns without steps if the order is canceled or closed before.
 func (ex *execution) load(ctx context.Context, holding func()) error {
 	a, wait := ex.a, resendMin
 	for {
@@ -139,7 +139,7 @@ func (ex *execution) load(ctx context.Context, holding func()) error {
 			ex.addCommands()
 			return nil
 		}
-		if ex.closed = a.contents.closedFor(ex.order.ID); ex.closed != "" || a.journal.Cancelled(ex.order.ID) {
+		if ex.closed = a.contents.closedFor(ex.order.ID); ex.closed != "" || a.journal.Canceled(ex.order.ID) {
 			return nil
 		}
 		holding() // nothing of the order has begun
@@ -377,11 +377,11 @@ func (ex *execution) runStep(ctx context.Context, num int) (wire.StepResult, err
 
 // skip fills in the result of a step that does not run. It returns false for others.
 func (ex *execution) skip(begun *journal.Begun, r *wire.StepResult) bool {
-	cancelled := ex.a.journal.Cancelled(ex.order.ID)
+	canceled := ex.a.journal.Canceled(ex.order.ID)
 	switch {
-	case cancelled && begun == nil:
-		r.Status, r.Error = wire.StatusSkipped, "cancelled: it had not started"
-	case cancelled && ex.steps == nil:
+	case canceled && begun == nil:
+		r.Status, r.Error = wire.StatusSkipped, "canceled: it had not started"
+	case canceled && ex.steps == nil:
 		r.Status, r.Error = wire.StatusInterrupted, interruptedText
 	case ex.failed:
 		r.Status, r.Error = wire.StatusSkipped, "skipped: an earlier step failed"
@@ -415,8 +415,8 @@ func (ex *execution) outcome(ctx context.Context, s step, begun *journal.Begun, 
 	}
 	call := ex.caller(c, s)
 	switch {
-	case ex.a.journal.Cancelled(ex.order.ID):
-		cancelled(ctx, call, s, begun, r)
+	case ex.a.journal.Canceled(ex.order.ID):
+		canceled(ctx, call, s, begun, r)
 		return nil
 	case s.Verb == wire.VerbApply:
 		return ex.apply(ctx, call, s, begun, r)

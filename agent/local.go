@@ -102,7 +102,7 @@ func (l *Local) Recover(ctx context.Context, report func(wire.Step, wire.StepRes
 			}
 		}
 		ex.record(r)
-		ex.failed = false // a step that changed nothing counts as cancelled, but the one that had begun must still be checked
+		ex.failed = false // a step that changed nothing counts as canceled, but the one that had begun must still be checked
 		if err := report(s.Step, r); err != nil {
 			return err
 		}

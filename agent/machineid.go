@@ -41,7 +41,7 @@ func machineIDs(dir, root string) (bound, actual string, err error) {
 // BindToMachine binds the keys to the machine-id below root. The keys of another machine are never used. They are
 // replaced if they are not enrolled, or if token is a new one of their organization; otherwise it returns an error
 // that says what to do. token may be zero.
-func (s *State) BindToMachine(root string, token wire.EnrolToken) error {
+func (s *State) BindToMachine(root string, token wire.EnrollToken) error {
 	bound, actual, err := machineIDs(s.Dir, root)
 	if err != nil || bound == actual {
 		return err
@@ -65,10 +65,10 @@ func (s *State) BindToMachine(root string, token wire.EnrolToken) error {
 }
 
 func (id *Identity) otherMachineAdvice() string {
-	return fmt.Sprintf("If this machine is a copy of %s, give it its own host name and paste the line from: muster enrol-token create. "+
-		"If it replaces %[1]s, paste the line from: %s", id.Host, id.reenrolCommand())
+	return fmt.Sprintf("If this machine is a copy of %s, give it its own host name and paste the line from: muster enroll-token create. "+
+		"If it replaces %[1]s, paste the line from: %s", id.Host, id.reenrollCommand())
 }
 
-func (id *Identity) reenrolCommand() string {
-	return fmt.Sprintf("muster machine reenrol %q -O %q -E %q", id.Host, id.Organization, id.Environment)
+func (id *Identity) reenrollCommand() string {
+	return fmt.Sprintf("muster machine reenroll %q -O %q -E %q", id.Host, id.Organization, id.Environment)
 }

@@ -45,7 +45,7 @@ func (ex *execution) openTrial(title string) {
 		}
 	}
 	ex.trial = ex.a.risky.Open(ex.order.ID, title, services)
-	ex.trial.Cancelled = func() bool { return ex.a.journal.Cancelled(ex.order.ID) }
+	ex.trial.Canceled = func() bool { return ex.a.journal.Canceled(ex.order.ID) }
 	ex.failed = ex.trial.Reason != ""
 }
 
@@ -92,7 +92,7 @@ func (ex *execution) recordForUndo(ctx context.Context, s step) error {
 func (ex *execution) failure() string {
 	for _, r := range ex.results {
 		if r.Status == wire.StatusSkipped {
-			return risky.CancelledReason
+			return risky.CanceledReason
 		} else if r.Status != wire.StatusOK {
 			return fmt.Sprintf("task %d failed\n%s", r.Step, r.Error)
 		}

@@ -103,7 +103,7 @@ func TestLoginIsRefusedWhenClockIsADayOff(t *testing.T) {
 	log, s := &logText{}, openState(t, t.TempDir())
 	done := make(chan error, 1)
 	go func() {
-		done <- Enrol(ctx, s, EnrolOptions{Log: slog.New(slog.NewTextHandler(log, nil)), URLs: []string{o.URL}, Token: o.Token, Name: "web1"})
+		done <- Enroll(ctx, s, EnrollOptions{Log: slog.New(slog.NewTextHandler(log, nil)), URLs: []string{o.URL}, Token: o.Token, Name: "web1"})
 	}()
 	poll.Until(t, "a log line about the clock", func() bool { return strings.Contains(log.String(), "clock") })
 	cancel()

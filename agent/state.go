@@ -26,7 +26,7 @@ const (
 	caFile       = "ca.pem"
 	expectedFile = "expected.json"
 	contentsDir  = "contents"
-	originalsDir = "originals" // describes the machine, so it outlives an enrolment
+	originalsDir = "originals" // describes the machine, so it outlives an enrollment
 
 	policyFile      = "policy.json"
 	correctionsFile = "corrections.json"
@@ -36,7 +36,7 @@ const (
 // ErrInUse is returned by OpenState if another agent uses the directory.
 var ErrInUse = errors.New("the state directory is in use by another agent")
 
-// Identity is what the agent learned at its enrolment. It holds no secret.
+// Identity is what the agent learned at its enrollment. It holds no secret.
 type Identity struct {
 	Agent        string                `json:"agent"`
 	Organization string                `json:"organization"`
@@ -45,9 +45,9 @@ type Identity struct {
 	OrgID        string                `json:"orgId"`
 	Keys         wire.OrganizationKeys `json:"keys"` // they follow the organization's rotations
 	Epoch        uint64                `json:"epoch"`
-	Token        string                `json:"token,omitempty"`    // id of the enrolment token that was used
+	Token        string                `json:"token,omitempty"`    // id of the enrollment token that was used
 	PinnedCA     bool                  `json:"pinnedCA,omitempty"` // ca.pem alone verifies the bus
-	Bus          []string              `json:"bus,omitempty"`      // addresses at the enrolment, for a diagnosis without a configuration
+	Bus          []string              `json:"bus,omitempty"`      // addresses at the enrollment, for a diagnosis without a configuration
 }
 
 // keys has the agent's signing keys. They never leave the machine.
@@ -72,7 +72,7 @@ func readKeys(dir string) (k keys, err error) {
 		return k, fmt.Errorf("read the agent's keys: %w", err)
 	}
 	if err := json.Unmarshal(data, &k); err != nil || len(k.Ed25519) != ed25519.SeedSize || k.Current != nil && len(k.Current) != ed25519.SeedSize {
-		return k, fmt.Errorf("%s is damaged: remove the state directory and enrol this machine again", path)
+		return k, fmt.Errorf("%s is damaged: remove the state directory and enroll this machine again", path)
 	}
 	return k, nil
 }
@@ -93,7 +93,7 @@ type State struct {
 	Dir      string
 	Key      ed25519.PrivateKey // the first one; see SigningKey
 	Identity *Identity          // nil until the agent is enrolled
-	sealing  sealingKeys        // for the enrolment
+	sealing  sealingKeys        // for the enrollment
 	lock     *os.File
 }
 
@@ -147,7 +147,7 @@ func OpenState(dir string) (*State, error) {
 	return s, nil
 }
 
-// clearFormerIdentity deletes the keys and the journal if the identity is gone, so that the machine enrols as a
+// clearFormerIdentity deletes the keys and the journal if the identity is gone, so that the machine enrolls as a
 // new agent. With its old keys, the orchestrator would number its orders from 1, below the journal's fence;
 // with the old keys and no journal, an old order could run again. The journal is deleted last, since its
 // existence shows that there is something to delete.
@@ -161,7 +161,7 @@ func clearFormerIdentity(dir string) error {
 	}
 	for _, name := range []string{keysFile, sealingFile, caFile, expectedFile, policyFile, correctionsFile, contentsDir, journal.FileName} {
 		if err := os.RemoveAll(filepath.Join(dir, name)); err != nil {
-			return fmt.Errorf("delete the files of an earlier enrolment: %w", err)
+			return fmt.Errorf("delete the files of an earlier enrollment: %w", err)
 		}
 	}
 	return nil
@@ -223,12 +223,12 @@ func ReadIdentity(dir string) (*Identity, error) {
 	}
 	var id Identity
 	if err := json.Unmarshal(data, &id); err != nil || id.Agent == "" || len(id.Keys.Signing) != ed25519.PublicKeySize {
-		return nil, fmt.Errorf("%s is damaged: remove it and enrol this machine again", path)
+		return nil, fmt.Errorf("%s is damaged: remove it and enroll this machine again", path)
 	}
 	return &id, nil
 }
 
-// saveIdentity stores the result of an enrolment, the CA first since the identity refers to it.
+// saveIdentity stores the result of an enrollment, the CA first since the identity refers to it.
 func (s *State) saveIdentity(id Identity, ca []byte) error {
 	if len(ca) > 0 {
 		if err := atomicfile.Write(filepath.Join(s.Dir, caFile), ca); err != nil {

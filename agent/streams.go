@@ -21,7 +21,7 @@ type streams struct {
 	answered map[string]func() wire.Answer // by id of the stream, while its secret may work
 }
 
-// setHubs sets the addresses that are dialled unless a request has others.
+// setHubs sets the addresses that are dialed unless a request has others.
 func (s *streams) setHubs(addresses []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

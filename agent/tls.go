@@ -52,7 +52,7 @@ func readCAs(dir string) (cas []*x509.Certificate, err error) {
 		cas = append(cas, ca)
 	}
 	if len(cas) == 0 {
-		return nil, fmt.Errorf("%s holds no certificate: remove the state directory and enrol this machine again", path)
+		return nil, fmt.Errorf("%s holds no certificate: remove the state directory and enroll this machine again", path)
 	}
 	return cas, nil
 }

@@ -77,7 +77,7 @@ func TestAgentFollowsTheCAAndNeverReturnsToAnOldOne(t *testing.T) {
 	if err := first.Config().VerifyConnection(hub); err != nil || first.Learned() != cas[2].Fingerprint() {
 		t.Errorf("trust on first use does not pin the current CA: %v", err)
 	}
-	old := EnrolOptions{Log: slog.New(slog.DiscardHandler), Token: wire.EnrolToken{ID: "old", CA: cas[0].Fingerprint()}}
+	old := EnrollOptions{Log: slog.New(slog.DiscardHandler), Token: wire.EnrollToken{ID: "old", CA: cas[0].Fingerprint()}}
 	if err := followToken(t.Context(), &State{Dir: s.dir, Identity: &s.id}, old); err == nil || !strings.Contains(err.Error(), "has replaced") {
 		t.Errorf("a token from before the rotations: %v", err)
 	}

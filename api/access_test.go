@@ -71,7 +71,7 @@ func TestRoles(t *testing.T) {
 			map[string]model.Code{"users": "", "auditors": model.Forbidden, "readonly": model.Forbidden, "nobody": model.NotFound}},
 		{client.Op{Name: "users.list"}, map[string]model.Code{"admin": "", "users": model.Forbidden, "nobody": model.Forbidden}},
 		{client.Op{Name: "organizations.create", Body: map[string]any{"name": "mine"}}, map[string]model.Code{"users": model.Forbidden, "nobody": model.Forbidden}},
-		{client.Op{Name: "enroltokens.create", Params: env, Body: map[string]any{}},
+		{client.Op{Name: "enrolltokens.create", Params: env, Body: map[string]any{}},
 			map[string]model.Code{"admin": "", "users": model.Forbidden, "readonly": model.Forbidden, "nobody": model.NotFound}},
 	} {
 		for who, want := range c.want {

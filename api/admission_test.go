@@ -59,7 +59,7 @@ type trappedNode struct {
 func newTrappedNode(t *testing.T, s *site, change func(*limits.Limits)) trappedNode {
 	t.Helper()
 	n := trappedNode{t: t, trap: &trap{store: s.db}}
-	cfg := api.Config{Store: n.trap, Hasher: cheapHasher(), Log: newLog(), EnrolToken: enrolToken, AgentBinary: agentBinary, Limits: limits.Default()}
+	cfg := api.Config{Store: n.trap, Hasher: cheapHasher(), Log: newLog(), EnrollToken: enrollToken, AgentBinary: agentBinary, Limits: limits.Default()}
 	withMachines(&cfg)
 	withConsoles(&cfg)
 	withAgents(&fakeAgents{})(&cfg)

@@ -102,7 +102,7 @@ func TestAnswersFollowRightsAndEndWithTheirApplication(t *testing.T) {
 	t.Parallel()
 	s := newAnswerSite(t)
 	s.user("local", "users", "acme/Dev")
-	s.user("neighbour", "users", "acme/Dev/h01")
+	s.user("neighbor", "users", "acme/Dev/h01")
 	s.user("architect", "architects", "acme")
 	expect := func(who, method, path, body, want string) {
 		t.Helper()
@@ -123,7 +123,7 @@ func TestAnswersFollowRightsAndEndWithTheirApplication(t *testing.T) {
 	s.write("PUT", hostDrift+"_waive", `{"resource": "nginx", "for": "1h", "reason": "r"}`)
 	for _, list := range []string{"/waivers/", "/questions/"} {
 		expect("local", "GET", inAcme+list, "", `"count":1`)
-		expect("neighbour", "GET", inAcme+list, "", `"count":0`)
+		expect("neighbor", "GET", inAcme+list, "", `"count":0`)
 	}
 	s.report("packages/nginx", `{"installed": false}`)
 	expect("local", "PUT", hostDrift+"_ask", `{"resource": "nginx"}`, "names several resources")

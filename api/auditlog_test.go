@@ -263,7 +263,7 @@ func TestAuditHoldsNoSecret(t *testing.T) {
 	var tokens []string
 	for _, w := range [][2]string{{"POST /organizations/acme/applicationkeys/", `{"name": "k", "method": "TOKEN", "group": "users"}`},
 		{"POST /organizations/acme/applicationkeys/", `{"name": "b", "method": "BASIC_AUTH", "group": "users"}`}, {"PUT /organizations/acme/applicationkeys/k/_reset", ""},
-		{"POST /organizations/acme/access", ""}, {"POST /organizations/acme/environments/Dev/enroltokens/", `{}`}} {
+		{"POST /organizations/acme/access", ""}, {"POST /organizations/acme/environments/Dev/enrolltokens/", `{}`}} {
 		method, path, _ := strings.Cut(w[0], " ")
 		a := s.raw(method, path, w[1])
 		var doc struct{ Token, SecretKey string }
@@ -408,7 +408,7 @@ func TestOtherWritesAreAudited(t *testing.T) {
 	do("DELETE", "/users/eve/identities/"+do("POST", "/users/eve/identities/", `{"issuer": "https://op.example.org", "subject": "1"}`).UUID, "")
 	id := do("POST", "/users/admin/identities/", `{"issuer": "https://op.example.org", "subject": "2"}`).UUID
 	do("DELETE", "/account/identities/"+id, "")
-	do("DELETE", inAcme+"/environments/Dev/enroltokens/"+do("POST", inAcme+"/environments/Dev/enroltokens/", `{}`).ID, "")
+	do("DELETE", inAcme+"/environments/Dev/enrolltokens/"+do("POST", inAcme+"/environments/Dev/enrolltokens/", `{}`).ID, "")
 	do("PUT", inAcme+"/groups/users", `{"users": [{"username": "tom"}]}`)
 	var list struct{ Items []struct{ UUID string } }
 	if err := json.Unmarshal([]byte(s.raw("GET", inAcme+"/invitations/", "").body), &list); err != nil || len(list.Items) != 1 {

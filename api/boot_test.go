@@ -87,13 +87,13 @@ func TestMachineTemplatesGetTheVariablesOfExports(t *testing.T) {
 	s.installer("GET", "/files/ks", "", 200, "of vm /i686")
 }
 
-func TestInstallerAddressesWorkUntilEnrolment(t *testing.T) {
+func TestInstallerAddressesWorkUntilEnrollment(t *testing.T) {
 	t.Parallel()
 	s := newInstallation(t, "", "rootpw ${pw}")
 	s.installer("GET", "/files/ks", "", 200, "rootpw s3cret")
 	s.installer("GET", "/files/ks", "", 200, "rootpw s3cret")
 	s.installer("GET", "/files/machine.fmt", "", 404, "")
-	s.installer("GET", "/token", "", 200, "muster-enrol-1.")
+	s.installer("GET", "/token", "", 200, "muster-enroll-1.")
 	s.installer("GET", "0/token", "", 404, "invalid")
 	s.installer("POST", "/report/started", "", 200, "")
 	s.installer("POST", "/report/bored", "", 400, "started, step, question, done or failed")

@@ -80,7 +80,7 @@ func (s *Server) authenticate(c *call) (*state.View, error) {
 		return nil, rateLimitError(err)
 	}
 	c.attempt = attempt
-	view, err := s.recognise(c, local, creds)
+	view, err := s.recognize(c, local, creds)
 	reportAttempt(attempt, err)
 	if err != nil {
 		return nil, err
@@ -97,8 +97,8 @@ func (c *call) wantsNewest() bool {
 	return !c.stale() && c.endpoint.write == nil && !c.endpoint.local
 }
 
-// recognise identifies the caller, and returns the view in which the credentials were found.
-func (s *Server) recognise(c *call, local *state.View, creds auth.Credentials) (view *state.View, err error) {
+// recognize identifies the caller, and returns the view in which the credentials were found.
+func (s *Server) recognize(c *call, local *state.View, creds auth.Credentials) (view *state.View, err error) {
 	ctx := c.req.Context()
 	c.caller, err = s.identify(c, local, creds)
 	if err != nil && model.CodeOf(err) != model.Unauthenticated || c.stale() || err == nil && !c.wantsNewest() {

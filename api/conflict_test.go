@@ -240,7 +240,7 @@ func TestClockJumps(t *testing.T) {
 			t.Errorf("a session made after a jump of %s: %d", jump, got)
 		}
 		var token struct{ Expires string }
-		a := s.raw("POST", inAcme+"/environments/"+name+"/enroltokens/", `{"expires": "1h"}`)
+		a := s.raw("POST", inAcme+"/environments/"+name+"/enrolltokens/", `{"expires": "1h"}`)
 		if err := json.Unmarshal([]byte(a.body), &token); err != nil || a.status != 201 {
 			t.Errorf("a token after a jump of %s: %d %s", jump, a.status, a.body)
 		}

@@ -162,7 +162,7 @@ func TestDeleteEnvironmentInBackground(t *testing.T) {
 	s.addHosts("acme", "Big", 300)
 	big := inAcme + "/environments/Big"
 	var token struct{ ID string }
-	if err := json.Unmarshal([]byte(s.raw("POST", big+"/enroltokens/", `{}`).body), &token); err != nil || token.ID == "" {
+	if err := json.Unmarshal([]byte(s.raw("POST", big+"/enrolltokens/", `{}`).body), &token); err != nil || token.ID == "" {
 		t.Fatalf("a token %q: %v", token.ID, err)
 	}
 	s.play([]exchange{{"POST", inAcme + "/hostgroups/", `{"name": "some", "hosts": [{"environment": "Big", "host": "h00001"}, {"environment": "Dev", "host": "web1"}]}`, 201, ""}})
@@ -185,11 +185,11 @@ func TestDeleteEnvironmentInBackground(t *testing.T) {
 		}
 	}
 	err := s.db.Update(t.Context(), func(tx *state.Tx) error {
-		_, err := orchestrate.Enrol(tx, orchestrate.Enrolment{TokenID: token.ID, AgentID: "A", Name: "h00002"})
+		_, err := orchestrate.Enroll(tx, orchestrate.Enrollment{TokenID: token.ID, AgentID: "A", Name: "h00002"})
 		return err
 	})
 	if model.CodeOf(err) != model.NotFound {
-		t.Errorf("a machine enrols in what goes: %v", err)
+		t.Errorf("a machine enrolls in what goes: %v", err)
 	}
 	s.addHosts("acme", "Big", 3) // another one
 	s.runDeletions()
@@ -197,7 +197,7 @@ func TestDeleteEnvironmentInBackground(t *testing.T) {
 		t.Errorf("%d %s", a.status, a.body)
 	}
 	s.waitDeleted()
-	if left := s.rowsLeft(); left["host"] != 4 || left["environment"] != 2 || left["enroltoken"] != 0 {
+	if left := s.rowsLeft(); left["host"] != 4 || left["environment"] != 2 || left["enrolltoken"] != 0 {
 		t.Errorf("left are %v", left)
 	}
 	s.play([]exchange{{"GET", big, "", 200, `"hosts":["h00000","h00001","h00002"]`}, {"GET", inAcme + "/hostgroups/some", "", 200, `"host":"web1"`}})

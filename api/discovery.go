@@ -38,7 +38,7 @@ func discoveryEndpoints() map[string]endpoint {
 		"discovery.accept": accept, "discovery.reject": reject,
 	}
 	for name, e := range all {
-		e.hostNeed = auth.ReadSecret // as for enrolment tokens
+		e.hostNeed = auth.ReadSecret // as for enrollment tokens
 		all[name] = e
 	}
 	all["discovery.machines.list"] = endpoint{need: auth.SeeName, secrets: noSecrets, run: listPendingMachines}
@@ -83,7 +83,7 @@ func updateDiscovery(c *call, tx *state.Tx, at scope, doc spec.DiscoveryRequest)
 		return c.discovery(tx, at), err
 	}
 	if !service.SeesAddresses() {
-		return nil, model.Errorf(model.Conflict, "autoAccept: RabbitMQ does not report the addresses of machines: accept them by hand, or use an enrolment token")
+		return nil, model.Errorf(model.Conflict, "autoAccept: RabbitMQ does not report the addresses of machines: accept them by hand, or use an enrollment token")
 	}
 	if guard := at.roleGuard(tx.Untracked()); guard != nil { // a rule creates only new hosts without labels
 		err = guard.CheckHost(nil, &model.HostRow{Object: model.NewObject(at.org.ID, at.env.ID, "new")})

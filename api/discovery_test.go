@@ -122,7 +122,7 @@ func TestPendingMachinesAreSelectedAcceptedAndRejected(t *testing.T) {
 		{"GET", inAcme + "/environments/Dev/hosts/a1", "", 404, ""},
 		{"POST", accept, strings.ToLower(codes("", 0, 1, 1)), 200, `"host":"a2"`},
 		{"GET", inAcme + "/hosts/?q=a1", "", 200, `"agent":"offline"`},
-		{"GET", inAcme + "/environments/Dev/enroltokens/", "", 200, `"count":0`},
+		{"GET", inAcme + "/environments/Dev/enrolltokens/", "", 200, `"count":0`},
 		{"POST", accept, codes("", 0), 404, "pending"},
 		{"POST", accept, codes("", 3), 200, `"host":"twin"`},
 		{"POST", accept, codes(`, "host": "twin2"`, 4), 200, `"host":"twin2"`},

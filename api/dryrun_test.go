@@ -49,7 +49,7 @@ var tried = map[string]string{
 	"notifications.create":           `{"channel": "other", "value": "{}"}`, "applications.rpmmodules.create": `{"name": "other", "stream": "20"}`,
 	"applications.gits.create": `{"name": "other", "endpoint": "https://example.org/other.git", "authenticationMethod": "HTTPS"}`,
 	"users.create":             `{"username": "other", "password": "a long password"}`, "users.password": `{"password": "a long password"}`,
-	"users.update": `{"fullname": "T"}`, "enroltokens.create": `{"uses": 1}`, "account.totp.confirm": `{"code": "123456"}`,
+	"users.update": `{"fullname": "T"}`, "enrolltokens.create": `{"uses": 1}`, "account.totp.confirm": `{"code": "123456"}`,
 }
 
 // described is the default body, a patch of any object.

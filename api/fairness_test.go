@@ -21,7 +21,7 @@ func (s *site) limited(change func(l *limits.Limits)) *site {
 	s.t.Helper()
 	l := limits.Default()
 	change(&l)
-	a, err := api.New(api.Config{Store: s.db, Hasher: cheapHasher(), Log: newLog(), EnrolToken: enrolToken, Hooks: hangingHooks{}, Limits: l})
+	a, err := api.New(api.Config{Store: s.db, Hasher: cheapHasher(), Log: newLog(), EnrollToken: enrollToken, Hooks: hangingHooks{}, Limits: l})
 	if err != nil {
 		s.t.Fatal(err)
 	}

@@ -36,8 +36,8 @@ func TestRetryOfAnEmergencyWaitsForTheWindow(t *testing.T) {
 	g.expect(urgent, "succeeded", hostCounts{Succeeded: 1})
 }
 
-// newLabelledSite returns a site that needs approval, with the orchestration tier. It runs the program that a label of the host names.
-func newLabelledSite(t *testing.T) gatedSite {
+// newLabeledSite returns a site that needs approval, with the orchestration tier. It runs the program that a label of the host names.
+func newLabeledSite(t *testing.T) gatedSite {
 	g := newGatedSite(t, 1, `{"approvalAbove": 0}`)
 	g.write("PUT", waveEnv+"/hosts/h00", `{"labels": {"tool": "uptime"}}`)
 	g.write("POST", inAcme+"/orchestrations/", `{"name": "tier", "query": "app:web", "waves": {"check": "probe"},
@@ -46,7 +46,7 @@ func newLabelledSite(t *testing.T) gatedSite {
 }
 
 func TestApprovedRunContinuesWithAnotherPlanOnlyAfterApproval(t *testing.T) {
-	g := newLabelledSite(t)
+	g := newLabeledSite(t)
 	request := g.store("ann", "PUT", inAcme+"/orchestrations/tier/_run", "", "must approve")
 	id := g.ask("bob", "PUT", request+"/_approve", "", 200, `"state":"done"`).header.Get(spec.HeaderRollout)
 	g.ask("ann", "PUT", waveEnv+"/hosts/h00", `{"labels": {"tool": "halt"}}`, 200, "")
@@ -59,7 +59,7 @@ func TestApprovedRunContinuesWithAnotherPlanOnlyAfterApproval(t *testing.T) {
 func TestApprovedPipelineStopsForAnEdit(t *testing.T) {
 	for tool, want := range map[string]model.RolloutState{"uptime": model.RolloutRunning, "halt": model.RolloutStopped} {
 		t.Run(tool, func(t *testing.T) {
-			g := newLabelledSite(t)
+			g := newLabeledSite(t)
 			g.write("POST", inAcme+"/pipelines/", `{"name": "ship", "stages": [{"name": "all", "steps": [{"name": "tier", "orchestration": "tier"}]}]}`)
 			request := g.store("ann", "PUT", inAcme+"/pipelines/ship/_run", "", "must approve")
 			g.ask("bob", "GET", request, "", 200, `"command":"probe"`)
@@ -77,7 +77,7 @@ func TestApprovedPipelineStopsForAnEdit(t *testing.T) {
 }
 
 func TestApproverSeesTheCommandsThatASettingTriggers(t *testing.T) {
-	g := newLabelledSite(t)
+	g := newLabeledSite(t)
 	g.write("POST", inAcme+"/orchestrations/tier/handlers/", `{"name": "on", "triggers": ["port"]}`)
 	g.ask("bob", "GET", g.store("ann", "PUT", portOf, port("81"), "must approve"), "", 200, `"command":"env uptime"`)
 }
@@ -117,7 +117,7 @@ func TestLastEditorCannotApproveTheJobOfAnother(t *testing.T) {
 }
 
 func TestLastEditorCannotApproveATrigger(t *testing.T) {
-	g := newLabelledSite(t)
+	g := newLabeledSite(t)
 	g.ask("ann", "POST", orchestrations+"tier/handlers/", `{"name": "on", "triggers": ["port"]}`, 201, "")
 	g.ask("ann", "PUT", g.store("bob", "PUT", portOf, port("81"), "must approve")+"/_approve", "", 403, "the last to edit")
 }
@@ -125,7 +125,7 @@ func TestLastEditorCannotApproveATrigger(t *testing.T) {
 func TestApprovedTriggerStopsForAnEdit(t *testing.T) {
 	for tool, want := range map[string]model.RolloutState{"uptime": model.RolloutRunning, "halt": model.RolloutStopped} {
 		t.Run(tool, func(t *testing.T) {
-			g := newLabelledSite(t)
+			g := newLabeledSite(t)
 			g.write("POST", orchestrations+"tier/handlers/", `{"name": "on", "triggers": ["port"]}`)
 			g.ask("bob", "PUT", g.store("ann", "PUT", portOf, port("81"), "must approve")+"/_approve", "", 200, `"state":"done"`)
 			g.ask("ann", "PUT", waveEnv+"/hosts/h00", `{"labels": {"tool": "`+tool+`"}}`, 200, "")
@@ -139,7 +139,7 @@ func TestApprovedTriggerStopsForAnEdit(t *testing.T) {
 }
 
 func TestRetryOfAnApprovedRunKeepsItsCommands(t *testing.T) {
-	g := newLabelledSite(t)
+	g := newLabeledSite(t)
 	g.write("PUT", orchestrations+"tier", `{"applicationsOperations": [{"application": "web", "handler": "reload"}, {"action": "command", "argv": ["env", "${_host.labels.tool}"]}]}`)
 	approved := func(path, body string) answer {
 		return g.ask("bob", "PUT", g.store("ann", "PUT", path, body, "must approve")+"/_approve", "", 200, `"state":"done"`)

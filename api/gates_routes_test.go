@@ -78,7 +78,7 @@ func notProbed() []string {
 	return []string{
 		"organizations.delete", "environments.delete", "platforms.delete", "distributions.delete", "applications.delete", "host.distribution.delete",
 
-		"groups.update", "invitations.confirm", "invitations.delete", "enroltokens.delete", "host.machine.token", "host.machine.adopt", "machines.delete",
+		"groups.update", "invitations.confirm", "invitations.delete", "enrolltokens.delete", "host.machine.token", "host.machine.adopt", "machines.delete",
 		"host.compliance.delete", "hostsessions.kill", "notifications.run",
 
 		"host.drift.adopt", "host.ssh.request", "requests.approve",

@@ -314,7 +314,7 @@ func (w *hostileSite) texts(t *testing.T) {
 			continue
 		}
 		switch r.Name {
-		case "account.sessions.create", "organizations.export", "host.preview", "quotas.update", "users.password", "users.update", "account.register", "account.identities.link", "enroltokens.create",
+		case "account.sessions.create", "organizations.export", "host.preview", "quotas.update", "users.password", "users.update", "account.register", "account.identities.link", "enrolltokens.create",
 			"purchased.update", "suspensions.set":
 			continue // they have none of these fields, or check the account first
 		}

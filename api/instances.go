@@ -20,7 +20,7 @@ import (
 type Machines interface {
 	// Driver returns the description of a class's driver; false if there is none.
 	Driver(class string) (orchestrate.DriverInfo, bool)
-	// Token returns the enrolment token of an instance.
+	// Token returns the enrollment token of an instance.
 	Token(r state.Reader, i *model.InstanceRow) (string, error)
 	// Console returns the VNC address of a machine, "" if it has none.
 	Console(ctx context.Context, r state.Reader, i *model.InstanceRow) (host, port string, err error)
@@ -81,7 +81,7 @@ func (c *call) instance(r state.Reader, at scope, err error) (any, error) {
 
 func instanceEndpoints() map[string]endpoint {
 	replace := func(revoke revokeFunc) endpoint {
-		// The machine that enrols with the token gets the secrets of the host.
+		// The machine that enrolls with the token gets the secrets of the host.
 		return acting(auth.ReadSecret, holdsSecrets, func(c *call, tx *state.Tx, at scope) (any, error) { return replaceAgent(c, tx, at, revoke) })
 	}
 	return map[string]endpoint{
@@ -111,7 +111,7 @@ func instanceEndpoints() map[string]endpoint {
 		}),
 		"host.machine.token":    acting(auth.ReadSecret, holdsSecrets, showMachineToken),
 		"host.machine.separate": replace(orchestrate.Separate),
-		"host.machine.reenrol":  replace(orchestrate.Reenrol),
+		"host.machine.reenroll": replace(orchestrate.Reenroll),
 		"machines.list": reading(auth.Read, noSecrets, func(c *call, r state.Reader, at scope) (any, error) {
 			return list(slices.DeleteFunc(orchestrate.Machines(r, at.org.ID), func(m model.Machine) bool {
 				return !at.machineRole(r, m.ID).May(auth.Read)
@@ -189,26 +189,26 @@ const separateLife = 24 * time.Hour
 // revokeFunc deletes the agent of a host, and binds a token to the host.
 type revokeFunc func(tx *state.Tx, orgID, hostID, tokenID string) error
 
-// replaceAgent refuses the keys of a host's agent, and returns the token with which the machine enrols again.
+// replaceAgent refuses the keys of a host's agent, and returns the token with which the machine enrolls again.
 func replaceAgent(c *call, tx *state.Tx, at scope, revoke revokeFunc) (any, error) {
-	if c.srv.cfg.EnrolToken == nil {
+	if c.srv.cfg.EnrollToken == nil {
 		return nil, notImplemented(c.route)
 	}
 	if err := c.checkSeesMachine(tx, at); err != nil { // the holder of the token gets all its files
 		return nil, err
 	}
-	id, text, err := c.srv.cfg.EnrolToken(tx, at.org.ID, at.env.ID, 1, tx.Now().Add(separateLife))
+	id, text, err := c.srv.cfg.EnrollToken(tx, at.org.ID, at.env.ID, 1, tx.Now().Add(separateLife))
 	if err != nil {
 		return nil, err
 	}
 	if err := revoke(tx, at.org.ID, at.host.ID, id); err != nil {
 		return nil, err
 	}
-	row, _ := state.Get[model.EnrolToken](tx, id)
-	return c.newEnrolToken(tx, at, row, text), nil
+	row, _ := state.Get[model.EnrollToken](tx, id)
+	return c.newEnrollToken(tx, at, row, text), nil
 }
 
-// showMachineToken returns the enrolment token of a host's machine, for people who create the machine by hand.
+// showMachineToken returns the enrollment token of a host's machine, for people who create the machine by hand.
 func showMachineToken(c *call, tx *state.Tx, at scope) (any, error) {
 	if err := c.checkSeesMachine(tx, at); err != nil { // the holder of the token gets all its files
 		return nil, err
@@ -221,5 +221,5 @@ func showMachineToken(c *call, tx *state.Tx, at scope) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return spec.EnrolToken{ID: t.ID, Organization: at.org.Name, Environment: at.env.Name, Uses: t.Uses, Used: t.Used, Token: text}, nil
+	return spec.EnrollToken{ID: t.ID, Organization: at.org.Name, Environment: at.env.Name, Uses: t.Uses, Used: t.Used, Token: text}, nil
 }

@@ -86,7 +86,7 @@ func TestInventoryRoutes(t *testing.T) {
 		{"POST", o + "/inventory/runs/", `{"command": "ps", "q": "name:web1"}`, 409, "has an agent"},
 		{"POST", o + "/inventory/runs/", `{"command": "ps", "q": "*"}`, 201, `"withoutAgent":1`},
 		{"GET", o + "/audit/", "", 200, `"ps"`},
-		{"PUT", o + "/inventory/runs/" + run + "/_cancel", "", 200, "cancelled"},
+		{"PUT", o + "/inventory/runs/" + run + "/_cancel", "", 200, "canceled"},
 		{"PUT", o + "/inventory/runs/" + run + "/_cancel", "", 409, "already"},
 		{"PUT", o + "/inventory/designs/", `{"designs": [{"name": "d", "views": {"v": {"map": "function("}}}]}`, 400, "d/views/v/map.js"},
 		{"PUT", o + "/inventory/designs/", `{"designs": [{"name": "d", "views": {"v": {"map": "d => emit(d.packages.curl)", "reduce": "_count"}}}]}`, 200, ""},

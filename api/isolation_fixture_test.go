@@ -221,7 +221,7 @@ func rightsGroups() []string {
 	return []string{model.GroupAdmin, model.GroupUsers, model.GroupAuditors, model.GroupArchitects, model.GroupReadonly}
 }
 
-// identities creates objects that have an id, not a name: a user with a session, an enrolment token, an invitation.
+// identities creates objects that have an id, not a name: a user with a session, an enrollment token, an invitation.
 func (w *twoOrganizations) identities() {
 	w.t.Helper()
 	w.user("rene", "users", "acme")
@@ -238,7 +238,7 @@ func (w *twoOrganizations) identities() {
 	admin := basicAuth("admin", adminPassword)
 	id("POST", "/account/sessions/", "{}", basicAuth("rene", "rene-password"), &session)
 	var token struct{ ID string }
-	id("POST", "/organizations/acme/environments/Dev/enroltokens/", "{}", admin, &token)
+	id("POST", "/organizations/acme/environments/Dev/enrolltokens/", "{}", admin, &token)
 	var invited struct {
 		Items []struct {
 			UUID string `json:"uuid"`
@@ -249,7 +249,7 @@ func (w *twoOrganizations) identities() {
 		w.t.Fatalf("identities: %+v %+v %+v", session, token, invited)
 	}
 	w.acme["account.sessions.delete:id"] = session.UUID
-	w.acme["enroltokens.delete:id"] = token.ID
+	w.acme["enrolltokens.delete:id"] = token.ID
 	w.acme["invitations.confirm:id"], w.acme["invitations.delete:id"] = invited.Items[0].UUID, invited.Items[0].UUID
 }
 

@@ -109,7 +109,7 @@ func TestBadJobsAreRefusedAtCreation(t *testing.T) {
 		`"action": "reapply"`:                                                                "q is missing",
 		`"action": "STOP_HOST", "batch": "1"`:                                                "q is missing",
 		`"action": "reapply", "q": " "`:                                                      "q is blank",
-		`"action": "reapply", "q": "colour:red"`:                                             "colour",
+		`"action": "reapply", "q": "color:red"`:                                              "color",
 		`"action": "reapply", "q": "(name:h00"`:                                              "q: ",
 		`"action": "reapply", "q": "h0"`:                                                     "bare words",
 		`"action": "forget", "q": "-name:h0l"`:                                               "an exclusion",
@@ -196,7 +196,7 @@ func TestJobKeepsItsRightsWhenOthersEditIt(t *testing.T) {
 			t.Errorf("%s: %s %s %s: %d %s", user, method, path, body, a.status, a.body)
 		}
 	}
-	expectLabelled := func(n string) {
+	expectLabeled := func(n string) {
 		t.Helper()
 		w.runDueJobs()
 		w.Settle()
@@ -213,10 +213,10 @@ func TestJobKeepsItsRightsWhenOthersEditIt(t *testing.T) {
 	w.write("PUT", acmeJobs+"j", `{"enabled": true}`) // while no host matches
 	w.write("POST", inAcme+"/rollouts/_start", `{"q": "name:h*", "action": "label", "labels": {"due": "yes"}}`)
 	w.Settle()
-	expectLabelled("1")
+	expectLabeled("1")
 
 	w.write("DELETE", "/users/ann", "")
 	as("ben", "PUT", acmeJobs+"j", `{"description": "mine"}`, 403, "ask an administrator")
 	w.write("PUT", acmeJobs+"j", `{"description": "taken over"}`)
-	expectLabelled("2")
+	expectLabeled("2")
 }

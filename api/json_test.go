@@ -40,7 +40,7 @@ func TestHostileInput(t *testing.T) {
 		{"a setting's key that climbs", "POST", h + "/settings/", `{"key": "../k", "value": 1}`, 400, `key "../k" contains / or %`},
 		{"past 2^53 for an id", "POST", apps, `{"name": "w", "users": [{"name": "u", "uid": 9007199254740993}]}`, 400, "uid is 9007199254740993: give a number from 0 to 4294967294"},
 		{"past 2^64 for an id", "POST", apps, `{"name": "w", "users": [{"name": "u", "uid": 18446744073709551617}]}`, 400, "uid must be a whole number, not the number 18446744073709551617"},
-		{"past 2^53 for a count", "POST", "/organizations/acme/environments/Dev/enroltokens/", `{"uses": 9007199254740993}`, 400, "uses: give a number from 1 to 100000"},
+		{"past 2^53 for a count", "POST", "/organizations/acme/environments/Dev/enrolltokens/", `{"uses": 9007199254740993}`, 400, "uses: give a number from 1 to 100000"},
 		{"past 2^64 in a query", "GET", "/events?limit=18446744073709551617", "", 400, "limit: give a number from 1 to 1000"},
 		{"past 2^64 in a path", "GET", h + "/changes/18446744073709551617", "", 404, `no change "18446744073709551617"`},
 		{"infinite", "POST", h + "/settings/", `{"key": "k", "value": {"n": [1, -1e309]}}`, 400, "value.n[1]: the number -1e309 is out of the range of a double"},

@@ -143,7 +143,7 @@ func TestCancelChanges(t *testing.T) {
 		{"PUT", w + "services/nginx/_restart", "", 200, ""},
 		{"PUT", web1 + "/changes/1/_cancel?dry_run=true", "", 200, `"dryRun":true`},
 		{"GET", web1 + "/changes/1", "", 200, `"done":false`},
-		{"PUT", web1 + "/changes/1/_cancel", "", 200, `"cancelled: it had not started"`},
+		{"PUT", web1 + "/changes/1/_cancel", "", 200, `"canceled: it had not started"`},
 		{"GET", web1 + "/changes/1", "", 200, `"done":true`},
 		{"PUT", web1 + "/changes/1/_cancel", "", 409, "processed already"},
 		{"PUT", web1 + "/changes/9/_cancel", "", 404, "no change 9"},

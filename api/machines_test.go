@@ -29,7 +29,7 @@ func (fakeMachines) Driver(class string) (orchestrate.DriverInfo, bool) {
 }
 
 func (fakeMachines) Token(_ state.Reader, i *model.InstanceRow) (string, error) {
-	return "muster-enrol-1.of-" + i.ID, nil
+	return "muster-enroll-1.of-" + i.ID, nil
 }
 
 func (f fakeMachines) Boot(r state.Reader, _, hostID string) (boot plan.Boot, err error) {
@@ -229,14 +229,14 @@ func TestMachineToken(t *testing.T) {
 	at, machine := inAcme+"/environments/Dev/hosts/new/instance/", inAcme+"/environments/Dev/hosts/new/machine/"
 	s.play([]exchange{{"POST", at, "{}", 201, ""}})
 	first, second := s.raw("POST", machine+"token", ""), s.raw("POST", machine+"token", "")
-	if first.status != 200 || !strings.Contains(first.body, `"token":"muster-enrol-1.of-`) || first.body != second.body {
+	if first.status != 200 || !strings.Contains(first.body, `"token":"muster-enroll-1.of-`) || first.body != second.body {
 		t.Errorf("the token: %d %s, then %s", first.status, first.body, second.body)
 	}
 	s.user("reader", "readonly", "acme")
 	if a := s.raw("POST", machine+"token", "", "Authorization", basicAuth("reader", "reader-password")); a.status != 403 {
 		t.Errorf("who only reads gets it: %d %s", a.status, a.body)
 	}
-	if strings.Contains(s.log.String(), "muster-enrol-1") {
+	if strings.Contains(s.log.String(), "muster-enroll-1") {
 		t.Error("the token is in the log")
 	}
 }

@@ -226,7 +226,7 @@ func TestPipelineIsEditedByItsPartsAndControlled(t *testing.T) {
 	w.play([]exchange{
 		{"GET", run, "", 200, `"error":"step first/a: the state of its rollout is stopped`},
 		{"PUT", run + "/_restart", `{"skipError": false}`, 200, `"status":"RUNNING"`},
-		{"PUT", run + "/_cancel", "", 200, `"state":"cancelled"`},
+		{"PUT", run + "/_cancel", "", 200, `"state":"canceled"`},
 		{"GET", p + "/contexts/", "", 200, `"status":"ERROR"`},
 	})
 }

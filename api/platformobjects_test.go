@@ -20,7 +20,7 @@ func TestAdoptedMachineIsOperatedAndNotAdoptedTwice(t *testing.T) {
 		{"PUT", at + "new/machine/_adopt", "", 400, "give the id"},
 		{"PUT", at + "new/machine/_adopt?machine=x", "", 409, "not an orphan"},
 		{"PUT", at + "idle/machine/_adopt?machine=" + orphanID, "", 409, "has an instance already"},
-		{"PUT", at + "new/machine/_adopt?machine=" + orphanID, "", 200, "muster machine reenrol"},
+		{"PUT", at + "new/machine/_adopt?machine=" + orphanID, "", 200, "muster machine reenroll"},
 		{"PUT", at + "old/machine/_adopt?machine=" + orphanID, "", 409, "not an orphan"},
 		{"PUT", at + "new/machine/_reboot", "", 202, ""},
 		{"PUT", at + "new/machine/_reboot", "", 409, "at step reboot"},
@@ -35,7 +35,7 @@ func TestTimelineAndPlatformObjectsFollowTheRights(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, withMachines).seed().seedMachines()
 	at := inAcme + "/environments/Dev/hosts/"
-	reader, neighbour := s.user("reader", model.GroupReadonly, "acme"), s.user("neighbour", model.GroupUsers, "acme/Dev/idle")
+	reader, neighbor := s.user("reader", model.GroupReadonly, "acme"), s.user("neighbor", model.GroupUsers, "acme/Dev/idle")
 	s.join("reader", model.GroupNoAccess, "acme/Dev/gold")
 	var instance model.Instance
 	params := map[string]string{"org": "acme", "env": "Dev", "host": "new", "plat": "vms"}
@@ -59,7 +59,7 @@ func TestTimelineAndPlatformObjectsFollowTheRights(t *testing.T) {
 		{"GET", at + "new/machine/timeline", "", 200, `"step":"destroy"`},
 		{"GET", at + "never/machine/timeline", "", 404, "no host"},
 	})
-	if err := neighbour.Call(t.Context(), client.Op{Name: "host.machine.timeline.show", Params: params}, nil); model.CodeOf(err) != model.NotFound {
+	if err := neighbor.Call(t.Context(), client.Op{Name: "host.machine.timeline.show", Params: params}, nil); model.CodeOf(err) != model.NotFound {
 		t.Errorf("the user of another host reads the timeline of a deleted one: %v", err)
 	}
 }

@@ -22,14 +22,14 @@ func work(r spec.Route) string {
 	}
 	switch {
 	case strings.Contains(r.Name, "groups.update") && !strings.HasPrefix(r.Name, "host"+"groups"),
-		starts("access.", "organizations.", "applicationkeys.", "invitations.", "enroltokens.", "discovery."):
+		starts("access.", "organizations.", "applicationkeys.", "invitations.", "enrolltokens.", "discovery."):
 		return "manage"
 	case verb == "clone" && starts("environments.", "hosts.", "platforms.", "distributions."):
 		return "copy"
-	case verb == "reenrol", verb == "separate", r.Name == "host.machine.token": // the token gives the host's secrets
-		return "enrol"
+	case verb == "reenroll", verb == "separate", r.Name == "host.machine.token": // the token gives the host's secrets
+		return "enroll"
 	case r.Name == "host.drift.adopt", r.Name == "hosts.run", r.Name == "host.ssh.request": // it reads a file of the machine
-		return "enrol"
+		return "enroll"
 	case r.Name == "platforms.machines.delete":
 		return "operate"
 	case starts("inventory.designs.", "trees.", "applications.", "platforms.", "distributions."), r.Level == "application", r.Level == "platform", r.Level == "distribution":
@@ -41,8 +41,8 @@ func work(r spec.Route) string {
 // mayWork returns the kinds of writes that the members of a group may do.
 func mayWork() map[string][]string {
 	return map[string][]string{
-		model.GroupAdmin:      {"manage", "enrol", "copy", "design", "operate"},
-		model.GroupUsers:      {"enrol", "copy", "design", "operate"},
+		model.GroupAdmin:      {"manage", "enroll", "copy", "design", "operate"},
+		model.GroupUsers:      {"enroll", "copy", "design", "operate"},
 		model.GroupAuditors:   {"design", "operate"},
 		model.GroupArchitects: {"design"},
 		model.GroupReadonly:   nil,
@@ -129,7 +129,7 @@ func (w *hostileSite) tryGroups(t *testing.T) {
 			case r.Name == "hostsessions.kill": // they administer its host
 			case r.Name == "requests.withdraw": // the request is another user's
 				want = "refused"
-			case work(r) == "enrol" && m.depth > 0: // the host has a secret of the organization
+			case work(r) == "enroll" && m.depth > 0: // the host has a secret of the organization
 				want = "refused"
 			case r.Name == "host.machine.adopt" && m.depth > 0: // the machine may come from any environment
 				want = "refused"

@@ -197,7 +197,7 @@ func (c *call) controlRollout(tx *state.Tx, at scope, verb string) (any, error) 
 		return nil, err
 	}
 	if verb == rollout.VerbCancel && c.flag("kill", false) {
-		c.summary = "cancelled rollout " + ro.ID + ", and killed its commands"
+		c.summary = "canceled rollout " + ro.ID + ", and killed its commands"
 		c.rollout, err = rollout.Kill(tx, ro)
 	} else {
 		c.rollout, err = rollout.Control(tx, ro, verb, hostID)
@@ -247,7 +247,7 @@ func revertRollout(c *call, tx *state.Tx, at scope) (any, error) {
 // stateParameter reads the parameter state, which may be missing.
 func (c *call) stateParameter(allowed ...model.RolloutState) (model.RolloutState, error) {
 	want := model.RolloutState(strings.ToLower(c.query.Get("state")))
-	allowed = append(allowed, model.RolloutRunning, model.RolloutSucceeded, model.RolloutFailed, model.RolloutCancelled)
+	allowed = append(allowed, model.RolloutRunning, model.RolloutSucceeded, model.RolloutFailed, model.RolloutCanceled)
 	if want != "" && !slices.Contains(allowed, want) {
 		return "", model.Errorf(model.Invalid, "state is %.40q: give one of %s", want, allowed)
 	}

@@ -55,7 +55,7 @@ func createRun(c *call, tx *state.Tx, at scope, req spec.RunRequest) (any, error
 		}
 	}
 	if len(hostIDs) == 0 {
-		return nil, model.Errorf(model.Conflict, "none of the selected hosts has an agent: provision or enrol them first")
+		return nil, model.Errorf(model.Conflict, "none of the selected hosts has an agent: provision or enroll them first")
 	}
 	run, err := inventory.CreateRun(tx, at.org.ID, req.Command, req.Q, hostIDs)
 	if err != nil {
@@ -133,7 +133,7 @@ func cancelRun(c *call, tx *state.Tx, at scope) (any, error) {
 		return nil, model.Errorf(model.Conflict, "the run is %s already", run.State)
 	}
 	out := describeRun(r, at, run)
-	out.State = model.RunCancelled
+	out.State = model.RunCanceled
 	return out, inventory.EndRun(tx, run.ID, out.State)
 }
 

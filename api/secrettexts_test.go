@@ -239,7 +239,7 @@ func TestSecretOfTheOrganizationIsHiddenFromUsersOfOneHost(t *testing.T) {
 		{"POST", web1 + "/_preview", `{"template": "${dbpass} ${linked} ${seed}", "application": "db"}`, 200, 200},
 		{"GET", web1 + "/changes/0", "", 200, 200},
 		{"PUT", web1 + "/machine/_separate", "", 403, 200},
-		{"PUT", web1 + "/machine/_reenrol", "", 403, 200},
+		{"PUT", web1 + "/machine/_reenroll", "", 403, 200},
 	} {
 		for who, want := range map[string]int{"hana": c.hana, "emil": c.hana, "uwe": c.uwe} {
 			if a := s.act(who, c.method, c.path, c.body); a.status != want || who != "uwe" && strings.Contains(a.body, "s3cret") {
@@ -248,7 +248,7 @@ func TestSecretOfTheOrganizationIsHiddenFromUsersOfOneHost(t *testing.T) {
 		}
 	}
 	if a := s.act("hana", "POST", web1+"/machine/token", ""); a.status != 403 {
-		t.Errorf("the token of a machine that is to enrol again: %d %s", a.status, a.body)
+		t.Errorf("the token of a machine that is to enroll again: %d %s", a.status, a.body)
 	}
 	if a := s.act("hana", "GET", at+"/files/own", ""); a.body != "password=0wn\n" {
 		t.Errorf("a file with a secret of the host: %d %s", a.status, a.body)

@@ -18,13 +18,13 @@ func TestSeparateReturnsTokenOfHost(t *testing.T) {
 	if err := s.user("rita", "readonly", "acme").Call(t.Context(), separate, nil); model.CodeOf(err) != model.Forbidden {
 		t.Errorf("a reader separates a machine: %v", err)
 	}
-	var first, second spec.EnrolToken
+	var first, second spec.EnrollToken
 	s.call(s.admin, separate, &first)
 	s.call(s.admin, separate, &second) // the first token was lost
-	if _, ok := state.Get[model.EnrolToken](s.db.Local(), first.ID); ok {
+	if _, ok := state.Get[model.EnrollToken](s.db.Local(), first.ID); ok {
 		t.Error("the first token is still valid")
 	}
-	token, ok := state.Get[model.EnrolToken](s.db.Local(), second.ID)
+	token, ok := state.Get[model.EnrollToken](s.db.Local(), second.ID)
 	if !ok || second.Token == "" || token.Uses != 1 || token.InstanceID == "" {
 		t.Errorf("answer %+v, token %+v", second, token)
 	}

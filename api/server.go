@@ -88,9 +88,9 @@ type Config struct {
 	// Stop ends waiting requests before the server stops; nil: they wait until their timeout.
 	Stop context.Context
 
-	// EnrolToken creates an enrolment token for a number of agents, and returns the
+	// EnrollToken creates an enrollment token for a number of agents, and returns the
 	// text for the agents; nil: the route returns 501.
-	EnrolToken func(tx *state.Tx, orgID, envID string, uses int, expires time.Time) (id, text string, err error)
+	EnrollToken func(tx *state.Tx, orgID, envID string, uses int, expires time.Time) (id, text string, err error)
 	// InstallLine returns the shell command that installs an agent with a token, and why it may not work; nil: there is none.
 	InstallLine func(r *http.Request, token string) (line string, warnings []string)
 

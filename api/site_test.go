@@ -61,14 +61,14 @@ func (l *logBuffer) String() string {
 	return l.b.String()
 }
 
-func enrolToken(tx *state.Tx, _, envID string, uses int, expires time.Time) (string, string, error) {
+func enrollToken(tx *state.Tx, _, envID string, uses int, expires time.Time) (string, string, error) {
 	pub, _, err := ed25519.GenerateKey(rand.Reader)
 	if err != nil {
 		return "", "", err
 	}
 	id := rand.Text()
-	_, err = orchestrate.CreateEnrolToken(tx, envID, id, pub, uses, expires, tx.Actor())
-	return id, "muster-enrol-1.text-of-" + id, err
+	_, err = orchestrate.CreateEnrollToken(tx, envID, id, pub, uses, expires, tx.Actor())
+	return id, "muster-enroll-1.text-of-" + id, err
 }
 
 // newSite starts an API whose administrator is admin. change may change its configuration.
@@ -76,7 +76,7 @@ func newSite(t testing.TB, change ...func(*api.Config)) *site {
 	t.Helper()
 	s := &site{t: t, db: statetest.New(t, orchestrate.Tables()...), log: &logBuffer{}}
 	log := slog.New(slog.NewJSONHandler(s.log, nil))
-	cfg := api.Config{Store: s.db, Hasher: cheapHasher(), Log: log, EnrolToken: enrolToken, AgentBinary: agentBinary}
+	cfg := api.Config{Store: s.db, Hasher: cheapHasher(), Log: log, EnrollToken: enrollToken, AgentBinary: agentBinary}
 	cfg.Views = views.Runner{Command: views.OwnProgram().Command, Timeout: time.Minute}
 	cfg.Limits = limits.Default()
 	cfg.Limits.ErrorsPerSecond = 1e6 // tests over all routes cause thousands
@@ -113,7 +113,7 @@ func atFullCost(c *api.Config) { c.Hasher = auth.Hasher{} }
 // secondServer starts another API with the same store, like a second node, and returns its address.
 func (s *site) secondServer() string {
 	s.t.Helper()
-	a, err := api.New(api.Config{Store: s.db, Hasher: cheapHasher(), Log: newLog(), EnrolToken: enrolToken, AgentBinary: agentBinary})
+	a, err := api.New(api.Config{Store: s.db, Hasher: cheapHasher(), Log: newLog(), EnrollToken: enrollToken, AgentBinary: agentBinary})
 	if err != nil {
 		s.t.Fatalf("make the API: %v", err)
 	}

@@ -164,8 +164,8 @@ func (t *timeline) addChanges() {
 		switch {
 		case !c.Done:
 			e.Result, e.Message = "pending", e.Message+"; "+agents.ChangeWaits(t.r, first, c)
-		case c.Failed() && c.Cancelled:
-			e.Result = "cancelled"
+		case c.Failed() && c.Canceled:
+			e.Result = "canceled"
 		case c.Failed():
 			e.Result, e.Message = "failed", e.Message+t.failure(c)
 		}

@@ -30,34 +30,34 @@ func tokenLife(s string, missing time.Duration) (time.Duration, error) {
 	return d, nil
 }
 
-func enrolEndpoints() map[string]endpoint {
-	create := creating(auth.Manage, holdsSecrets, createEnrolToken)
+func enrollEndpoints() map[string]endpoint {
+	create := creating(auth.Manage, holdsSecrets, createEnrollToken)
 	create.hostNeed = auth.ReadSecret // a machine chooses its name, and may get the secrets of the host with that name
 	return map[string]endpoint{
-		"enroltokens.list": reading(auth.Manage, noSecrets, func(_ *call, r state.Reader, at scope) (any, error) {
-			docs := []spec.EnrolToken{}
-			for _, t := range state.List[model.EnrolToken](r, model.EnrolTokensOf(at.env.ID)) {
-				docs = append(docs, enrolToken(r, at, t))
+		"enrolltokens.list": reading(auth.Manage, noSecrets, func(_ *call, r state.Reader, at scope) (any, error) {
+			docs := []spec.EnrollToken{}
+			for _, t := range state.List[model.EnrollToken](r, model.EnrollTokensOf(at.env.ID)) {
+				docs = append(docs, enrollToken(r, at, t))
 			}
 			return list(docs), nil
 		}),
-		"enroltokens.create": create,
-		"enroltokens.delete": acting(auth.Manage, noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
-			t, ok := state.Get[model.EnrolToken](tx, c.params["id"])
+		"enrolltokens.create": create,
+		"enrolltokens.delete": acting(auth.Manage, noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
+			t, ok := state.Get[model.EnrollToken](tx, c.params["id"])
 			if !ok || t.EnvID != at.env.ID {
-				return nil, model.Errorf(model.NotFound, "there is no enrolment token %q in environment %q", c.params["id"], at.env.Name)
+				return nil, model.Errorf(model.NotFound, "there is no enrollment token %q in environment %q", c.params["id"], at.env.Name)
 			}
-			state.Delete[model.EnrolToken](tx, t.ID)
+			state.Delete[model.EnrollToken](tx, t.ID)
 			return nil, nil
 		}),
 	}
 }
 
-func createEnrolToken(c *call, tx *state.Tx, at scope) (any, error) {
-	if c.srv.cfg.EnrolToken == nil {
+func createEnrollToken(c *call, tx *state.Tx, at scope) (any, error) {
+	if c.srv.cfg.EnrollToken == nil {
 		return nil, notImplemented(c.route)
 	}
-	doc, err := model.Decode[spec.EnrolTokenRequest](c.body)
+	doc, err := model.Decode[spec.EnrollTokenRequest](c.body)
 	if err != nil {
 		return nil, err
 	}
@@ -72,7 +72,7 @@ func createEnrolToken(c *call, tx *state.Tx, at scope) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	id, token, err := c.srv.cfg.EnrolToken(tx, at.org.ID, at.env.ID, uses, tx.Now().Add(life))
+	id, token, err := c.srv.cfg.EnrollToken(tx, at.org.ID, at.env.ID, uses, tx.Now().Add(life))
 	if err != nil {
 		return nil, err
 	}
@@ -88,12 +88,12 @@ func createEnrolToken(c *call, tx *state.Tx, at scope) (any, error) {
 			return nil, err
 		}
 	}
-	return c.newEnrolToken(tx, at, row, token), nil
+	return c.newEnrollToken(tx, at, row, token), nil
 }
 
-// newEnrolToken returns the document of a token with its secret text and the line that installs an agent.
-func (c *call) newEnrolToken(r state.Reader, at scope, row *model.EnrolToken, token string) spec.EnrolToken {
-	response := enrolToken(r, at, row)
+// newEnrollToken returns the document of a token with its secret text and the line that installs an agent.
+func (c *call) newEnrollToken(r state.Reader, at scope, row *model.EnrollToken, token string) spec.EnrollToken {
+	response := enrollToken(r, at, row)
 	response.Token = token
 	if c.srv.cfg.InstallLine != nil {
 		response.Line, response.Warnings = c.srv.cfg.InstallLine(c.req, token)
@@ -101,8 +101,8 @@ func (c *call) newEnrolToken(r state.Reader, at scope, row *model.EnrolToken, to
 	return response
 }
 
-func enrolToken(r state.Reader, at scope, t *model.EnrolToken) spec.EnrolToken {
-	doc := spec.EnrolToken{ID: t.ID, Organization: at.org.Name, Environment: at.env.Name, Uses: t.Uses, Used: t.Used,
+func enrollToken(r state.Reader, at scope, t *model.EnrollToken) spec.EnrollToken {
+	doc := spec.EnrollToken{ID: t.ID, Organization: at.org.Name, Environment: at.env.Name, Uses: t.Uses, Used: t.Used,
 		Expires: model.FormatTime(t.Expires), Labels: t.Labels, TakeOver: t.TakeOver}
 	if t.HostID != "" {
 		doc.Host = "(deleted or moved)"

@@ -23,16 +23,16 @@ func TestTokenGivesLabelsAndApplicationsToAnyNumberOfHosts(t *testing.T) {
 	s.raw("POST", "/organizations/acme/applications/", `{"name":"base"}`)
 	s.raw("POST", "/organizations/acme/applications/", `{"name":"old"}`)
 	s.call(s.admin, inDev("hosts.create", `{"name":"defined","labels":{"role":"db"},"applications":["base"]}`), nil)
-	var token spec.EnrolToken
-	enrol := func(name string) error {
+	var token spec.EnrollToken
+	enroll := func(name string) error {
 		return s.db.Update(t.Context(), func(tx *state.Tx) error {
-			_, err := orchestrate.Enrol(tx, orchestrate.Enrolment{TokenID: token.ID, AgentID: name, PublicKey: make([]byte, 32), Name: name})
+			_, err := orchestrate.Enroll(tx, orchestrate.Enrollment{TokenID: token.ID, AgentID: name, PublicKey: make([]byte, 32), Name: name})
 			return err
 		})
 	}
-	s.call(s.admin, inDev("enroltokens.create", `{"uses":0,"takeOver":true,"labels":{"role":"web","zone":"a"},"applications":["base","base"]}`), &token)
+	s.call(s.admin, inDev("enrolltokens.create", `{"uses":0,"takeOver":true,"labels":{"role":"web","zone":"a"},"applications":["base","base"]}`), &token)
 	for name, want := range map[string]string{"new": "map[role:web zone:a] [base]", "defined": "map[role:db zone:a] [base]"} {
-		if err := enrol(name); err != nil {
+		if err := enroll(name); err != nil {
 			t.Fatal(err)
 		}
 		var h model.Host
@@ -41,9 +41,9 @@ func TestTokenGivesLabelsAndApplicationsToAnyNumberOfHosts(t *testing.T) {
 			t.Errorf("%s has %s, want %s", name, got, want)
 		}
 	}
-	s.call(s.admin, inDev("enroltokens.create", `{"applications":["old"]}`), &token)
+	s.call(s.admin, inDev("enrolltokens.create", `{"applications":["old"]}`), &token)
 	s.raw("DELETE", "/organizations/acme/applications/old", "")
-	if err := enrol("late"); err == nil || !strings.Contains(err.Error(), "application of the enrolment token was deleted") {
+	if err := enroll("late"); err == nil || !strings.Contains(err.Error(), "application of the enrollment token was deleted") {
 		t.Errorf("with a deleted application: %v", err)
 	}
 }
@@ -54,13 +54,13 @@ func TestTokenGivesNoRightsThatItsCreatorLacks(t *testing.T) {
 	s.call(s.admin, client.Op{Name: "organizations.create", Body: model.Organization{Name: "rival"}}, nil)
 	s.call(s.admin, client.Op{Name: "applications.create", Params: map[string]string{"org": "rival"}, Body: map[string]string{"name": "theirs"}}, nil)
 	eve := s.user("eve", "admin", "acme/Dev")
-	s.call(eve, inDev("enroltokens.create", `{}`), nil)
-	if err := eve.Call(t.Context(), inDev("enroltokens.create", `{"applications":["theirs"]}`), nil); model.CodeOf(err) != model.Invalid {
+	s.call(eve, inDev("enrolltokens.create", `{}`), nil)
+	if err := eve.Call(t.Context(), inDev("enrolltokens.create", `{"applications":["theirs"]}`), nil); model.CodeOf(err) != model.Invalid {
 		t.Errorf("an application of another organization: %v", err)
 	}
 	s.call(s.admin, inDev("hosts.create", `{"name":"vault"}`), nil)
 	s.join("eve", "no access", "acme/Dev/vault")
-	if err := eve.Call(t.Context(), inDev("enroltokens.create", `{}`), nil); model.CodeOf(err) != model.Forbidden {
+	if err := eve.Call(t.Context(), inDev("enrolltokens.create", `{}`), nil); model.CodeOf(err) != model.Forbidden {
 		t.Errorf("a token that could claim a hidden host: %v", err)
 	}
 }
@@ -70,7 +70,7 @@ func TestInvalidLabelsAreRefused(t *testing.T) {
 	s := newSite(t).seed()
 	for _, labels := range []string{`{"":"a"}`, `{"a b":"c"}`, `{"a":"b\n"}`, `{"a":1}`, `["a"]`, `{"a":"` + strings.Repeat("x", 64) + `"}`} {
 		body := `{"name":"h","labels":` + labels + `}`
-		for _, op := range []client.Op{inDev("hosts.create", body), inDev("enroltokens.create", body), {Name: "hosts.update", Params: host(), Body: json.RawMessage(body)}} {
+		for _, op := range []client.Op{inDev("hosts.create", body), inDev("enrolltokens.create", body), {Name: "hosts.update", Params: host(), Body: json.RawMessage(body)}} {
 			if err := s.admin.Call(t.Context(), op, nil); model.CodeOf(err) != model.Invalid {
 				t.Errorf("%s with %s: %v", op.Name, labels, err)
 			}

@@ -172,7 +172,7 @@ func inFile() map[string]string {
 		"role": "", "membership": work, "hoststate": work, "hostcounts": work, "usage": work, "backup": own,
 		"bus": work, "delivery": work, "webhookhealth": work, "mail": work, "eventmark": work, "filelink": work,
 		"document": machine, "facts": machine, "documenthistory": machine, "documentversion": machine, "run": work, "runanswers": work, "design": "loaded from a folder of their own",
-		"enroltoken": own, "discovery": own, "applicationkey": own, "orgkey": own, "lastuse": own,
+		"enrolltoken": own, "discovery": own, "applicationkey": own, "orgkey": own, "lastuse": own,
 		"user": people, "session": people, "loginkeys": people, "totp": people, "registration": people, "identity": people,
 	}
 }

@@ -11,12 +11,12 @@ import (
 
 func agentBinary(string) (version, digest string, err error) { return "2.0", "digest", nil }
 
-func TestUpgradeIsAChangeThatReenrolmentCancels(t *testing.T) {
+func TestUpgradeIsAChangeThatReenrollmentCancels(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()
 	upgrade := client.Op{Name: "host.machine.upgrade_agent", Params: host()}
-	reenrol := client.Op{Name: "host.machine.reenrol", Params: host()}
-	for group, op := range map[string]client.Op{"readonly": upgrade, "auditors": reenrol} {
+	reenroll := client.Op{Name: "host.machine.reenroll", Params: host()}
+	for group, op := range map[string]client.Op{"readonly": upgrade, "auditors": reenroll} {
 		if err := s.user("in-"+group, group, "acme").Call(t.Context(), op, nil); model.CodeOf(err) != model.Forbidden {
 			t.Errorf("%s by the group %s: %v", op.Name, group, err)
 		}
@@ -30,8 +30,8 @@ func TestUpgradeIsAChangeThatReenrolmentCancels(t *testing.T) {
 	}
 	var change model.ChangeView
 	s.call(s.admin, upgrade, &change)
-	s.call(s.admin, reenrol, nil)
-	if c, ok := state.Get[model.Change](s.db.Local(), change.UUID); !ok || c.Description != "Upgrade the agent to version 2.0" || !c.Done || !c.Cancelled {
+	s.call(s.admin, reenroll, nil)
+	if c, ok := state.Get[model.Change](s.db.Local(), change.UUID); !ok || c.Description != "Upgrade the agent to version 2.0" || !c.Done || !c.Canceled {
 		t.Errorf("the change is %+v", c)
 	}
 	if err := s.admin.Call(t.Context(), upgrade, nil); model.CodeOf(err) != model.Conflict {

@@ -25,7 +25,7 @@ func newWaveSite(t *testing.T, hosts int, change ...func(*api.Config)) *waveSite
 	env, err := lookup.ByName[model.EnvironmentRow](s.db.Local(), w.Org, "Dev")
 	w.Must(err)
 	w.Env = env.ID
-	return &waveSite{s, w.EnrolHosts(hosts)}
+	return &waveSite{s, w.EnrollHosts(hosts)}
 }
 
 // write sends a request that must succeed, and returns the path of its rollout.

@@ -37,7 +37,7 @@ func TestWavesAreControlledThroughTheirRoutes(t *testing.T) {
 	w.write("PUT", plan+"/_resume", "")
 	w.Lead()
 	w.Work()
-	w.expect(w.write("PUT", plan+"/_cancel", ""), "cancelled", hostCounts{Succeeded: 2, Cancelled: 4})
+	w.expect(w.write("PUT", plan+"/_cancel", ""), "canceled", hostCounts{Succeeded: 2, Canceled: 4})
 }
 
 func TestWavesThatAreInvalidChangeNothing(t *testing.T) {
@@ -72,6 +72,6 @@ func TestWavesOfTheLargestDirectWriteFitACommit(t *testing.T) {
 	plan := w.setTemplate("still broken ${tls_key} ${_host.name}", "")
 	w.expect(plan, "stopped", hostCounts{Failed: 1, Pending: 63})
 	w.write("PUT", plan+"/_revert", "")
-	w.expect(plan, "reverted", hostCounts{Failed: 1, Cancelled: 63})
+	w.expect(plan, "reverted", hostCounts{Failed: 1, Canceled: 63})
 	w.ExpectFiles("h63")
 }

@@ -15,14 +15,14 @@ type Autopilot struct {
 	KeepDead      bool          // do not remove dead members
 	DeadAfter     time.Duration // a member without gossip and answers for this long is dead; 10 min
 	LastContact   time.Duration // a member without contact to the leader for this long is unhealthy; 1 s
-	Stabilisation time.Duration // a member must be healthy for this long before it gets a vote; 3 s; not required under a new leader
+	Stabilization time.Duration // a member must be healthy for this long before it gets a vote; 3 s; not required under a new leader
 	MinQuorum     int           // dead members are removed only while at least this many voters remain; 3
 }
 
 func (a Autopilot) withDefaults() Autopilot {
 	setDefault(&a.DeadAfter, 10*time.Minute)
 	setDefault(&a.LastContact, time.Second)
-	setDefault(&a.Stabilisation, 3*time.Second)
+	setDefault(&a.Stabilization, 3*time.Second)
 	setDefault(&a.MinQuorum, 3)
 	return a
 }
@@ -31,7 +31,7 @@ const maxTrailing = 1024 // entries that a healthy member may be behind
 
 // runAutopilot is a duty that runs raft-autopilot.
 func (n *Node) runAutopilot(ctx context.Context, _ *Lead) error {
-	interval := min(max(n.cfg.Autopilot.Stabilisation, 250*time.Millisecond), time.Second) // of health checks; members have half of it to answer
+	interval := min(max(n.cfg.Autopilot.Stabilization, 250*time.Millisecond), time.Second) // of health checks; members have half of it to answer
 	a := autopilot.New(raftVoters{n.raft, n}, &health{n: n, ctx: ctx, seen: map[raft.ServerID]time.Time{}}, autopilot.WithLogger(raftLogger(n.log)),
 		autopilot.WithUpdateInterval(interval), autopilot.WithReconcileInterval(interval/2))
 	a.Start(ctx)
@@ -59,7 +59,7 @@ func (h *health) AutopilotConfig() *autopilot.Config {
 	c := h.n.cfg.Autopilot
 	return &autopilot.Config{
 		CleanupDeadServers: !c.KeepDead, LastContactThreshold: c.LastContact, MaxTrailingLogs: maxTrailing,
-		MinQuorum: uint(max(0, c.MinQuorum)), ServerStabilizationTime: c.Stabilisation,
+		MinQuorum: uint(max(0, c.MinQuorum)), ServerStabilizationTime: c.Stabilization,
 	}
 }
 

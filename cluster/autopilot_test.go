@@ -10,11 +10,11 @@ import (
 	"github.com/muster-hq/muster/internal/poll"
 )
 
-// Under an established leader a new member gets its vote after Stabilisation, under a new leader at once.
-func TestMemberVotesAfterStabilisation(t *testing.T) {
+// Under an established leader a new member gets its vote after Stabilization, under a new leader at once.
+func TestMemberVotesAfterStabilization(t *testing.T) {
 	t.Parallel()
 	const stable = 2 * time.Second
-	c := clustertest.New(t, 1, clustertest.WithConfig(func(_ int, cfg *cluster.Config) { cfg.Autopilot.Stabilisation = stable }))
+	c := clustertest.New(t, 1, clustertest.WithConfig(func(_ int, cfg *cluster.Config) { cfg.Autopilot.Stabilization = stable }))
 	sleep(t, 2*stable) // until the leader counts as established
 	token, err := c.Node(0).CreateJoinToken(t.Context(), time.Hour)
 	if err != nil {

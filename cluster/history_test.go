@@ -111,7 +111,7 @@ type object struct {
 	list     string
 }
 
-// objectModel describes the correct behaviour of an object. An operation with an unknown outcome never returns;
+// objectModel describes the correct behavior of an object. An operation with an unknown outcome never returns;
 // if it had no effect, it can be ordered after all others.
 var objectModel = porcupine.Model{
 	Init: func() any { return object{} },

@@ -26,11 +26,11 @@ type knownLeader struct {
 	mu     sync.Mutex
 	seen   time.Time // when a leader was last known
 	addr   string
-	leads  context.Context // cancelled once another node leads
+	leads  context.Context // canceled once another node leads
 	cancel context.CancelFunc
 }
 
-// currentLeader returns the leader's address and a context that is cancelled once another node leads. It fails
+// currentLeader returns the leader's address and a context that is canceled once another node leads. It fails
 // if no leader is known or this node leads.
 func (n *Node) currentLeader() (string, context.Context, error) {
 	l := &n.leader

@@ -11,15 +11,15 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// signalled is a snapshot as raft passes it. Its first read yields one byte, and calls signal.
-type signalled struct {
+// signaled is a snapshot as raft passes it. Its first read yields one byte, and calls signal.
+type signaled struct {
 	io.Reader
 	signal func()
 }
 
-func (s signalled) Read(p []byte) (int, error)       { s.signal(); return s.Reader.Read(p[:1]) }
-func (signalled) Close() error                       { return nil }
-func (s signalled) WrappedReadCloser() io.ReadCloser { return s }
+func (s signaled) Read(p []byte) (int, error)       { s.signal(); return s.Reader.Read(p[:1]) }
+func (signaled) Close() error                       { return nil }
+func (s signaled) WrappedReadCloser() io.ReadCloser { return s }
 
 func TestSignalEndsTheLoadingOfSnapshotsAtTheStart(t *testing.T) {
 	inner, store, err := newMachine(nil, state.Options{Dir: t.TempDir()}, slog.New(slog.DiscardHandler), func(err error) { t.Error(err) })
@@ -34,13 +34,13 @@ func TestSignalEndsTheLoadingOfSnapshotsAtTheStart(t *testing.T) {
 	ctx, signal := context.WithCancel(t.Context())
 	defer signal()
 	m := &machine{FSM: inner, interrupted: ctx.Err}
-	if err := m.Restore(signalled{bytes.NewReader(saved.Bytes()), func() {}}); err != nil {
+	if err := m.Restore(signaled{bytes.NewReader(saved.Bytes()), func() {}}); err != nil {
 		t.Fatalf("without a signal: %v", err)
 	}
-	if err := m.Restore(signalled{bytes.NewReader(saved.Bytes()), signal}); err == nil {
+	if err := m.Restore(signaled{bytes.NewReader(saved.Bytes()), signal}); err == nil {
 		t.Error("a snapshot was loaded to its end after the signal")
 	}
-	if err := m.Restore(signalled{&saved, func() { t.Error("an older snapshot is read after the signal") }}); !errors.Is(err, context.Canceled) {
+	if err := m.Restore(signaled{&saved, func() { t.Error("an older snapshot is read after the signal") }}); !errors.Is(err, context.Canceled) {
 		t.Errorf("an older snapshot: %v", err)
 	}
 }

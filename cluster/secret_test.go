@@ -43,7 +43,7 @@ func seek(t *testing.T, name, addr, secret string, expect int, join ...string) *
 	s.secret.Store(secret)
 	cfg := cluster.Config{
 		Name: name, DataDir: t.TempDir(), ClusterAddr: addr, Tables: clustertest.Tables(), Log: slog.New(slog.NewTextHandler(s, nil)),
-		Autopilot: cluster.Autopilot{Stabilisation: 100 * time.Millisecond},
+		Autopilot: cluster.Autopilot{Stabilization: 100 * time.Millisecond},
 		Bootstrap: cluster.Bootstrap{Expect: expect, Join: join, Secret: func() ([]byte, error) { return []byte(s.secret.Load().(string)), nil }},
 	}
 	var wg sync.WaitGroup

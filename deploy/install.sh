@@ -1,5 +1,5 @@
 #!/bin/sh
-# Installs the Muster agent from a node, and enrols this machine.
+# Installs the Muster agent from a node, and enrolls this machine.
 #
 # It downloads one package, checks its SHA-256, installs it, writes /etc/muster-agent, starts the service muster-agent
 # and waits for the result. You can run it again. Only the last line does anything, so a partial download is harmless.
@@ -8,14 +8,14 @@ usage() {
 	cat <<'END'
 Usage: sh install.sh [OPTION...]      or      curl -fsS NODE/agent/install.sh | sh -s -- [OPTION...]
 
-  --token-file FILE   the enrolment token (- reads standard input); default: the file in MUSTER_ENROL_TOKEN_FILE,
-                      the value of MUSTER_ENROL_TOKEN, or a question. An enrolled machine needs none.
+  --token-file FILE   the enrollment token (- reads standard input); default: the file in MUSTER_ENROLL_TOKEN_FILE,
+                      the value of MUSTER_ENROLL_TOKEN, or a question. An enrolled machine needs none.
   --discover ORG/ENV  instead of a token: ask to join this environment, and wait there to be accepted
   --trust FINGERPRINT with --discover: what muster environment discovery prints, or first-use
   --bus URL           address of the bus, may be repeated; default: the configured ones, or those of the node
   --name NAME         name of the host; default: this machine's host name
   --wait SECONDS      how long to wait for the agent to connect; default: 90
-  --no-start          only install and configure: the agent enrols at the next boot. For installers and images
+  --no-start          only install and configure: the agent enrolls at the next boot. For installers and images
   --uninstall         remove the agent with its configuration, keys and state; applications stay
 
 Exit status: 0 done or waiting to be accepted, 1 failed, 64 wrong usage.
@@ -65,9 +65,9 @@ add_bus() {
 
 parse_options() {
 	unset token # it would stay exported
-	token=${MUSTER_ENROL_TOKEN:-} token_file=${MUSTER_ENROL_TOKEN_FILE:-} bus='' name='' wait=90 uninstall='' no_start=''
+	token=${MUSTER_ENROLL_TOKEN:-} token_file=${MUSTER_ENROLL_TOKEN_FILE:-} bus='' name='' wait=90 uninstall='' no_start=''
 	discover='' trust=''
-	unset MUSTER_ENROL_TOKEN
+	unset MUSTER_ENROLL_TOKEN
 	while [ $# -gt 0 ]; do
 		option=${1%%=*} value=${1#*=}
 		case $1 in
@@ -153,15 +153,15 @@ read_token() {
 	elif [ -z "$token" ]; then
 		if [ -e "$identity" ] || [ -n "$discover" ] || grep -qs '^discover:' "$config"; then return 0; fi
 		terminal=$(stty -g 2>/dev/null </dev/tty) ||
-			fail "the enrolment token is missing: set MUSTER_ENROL_TOKEN or give --token-file; muster enrol-token create makes one" 64
+			fail "the enrollment token is missing: set MUSTER_ENROLL_TOKEN or give --token-file; muster enroll-token create makes one" 64
 		stty -echo </dev/tty
-		printf 'Enrolment token (not shown): ' >/dev/tty
+		printf 'Enrollment token (not shown): ' >/dev/tty
 		read -r token </dev/tty || :
 		stty "$terminal" </dev/tty
 		echo >/dev/tty
 	fi
-	token=$(printf '%s\n' "$token" | grep -o 'muster-enrol-1\.[A-Za-z0-9_-]*') ||
-		fail "that is no enrolment token: muster enrol-token create --token-only prints one"
+	token=$(printf '%s\n' "$token" | grep -o 'muster-enroll-1\.[A-Za-z0-9_-]*') ||
+		fail "that is no enrollment token: muster enroll-token create --token-only prints one"
 }
 
 # The node's certificate may be of a CA that this machine does not know. Nothing secret is sent, and nothing that
@@ -374,7 +374,7 @@ main() {
 	enable_service
 	[ -z "$no_start" ] || return 0
 	if [ "$init" = systemd ]; then start_unit; else start_init_script; fi
-	rm -f "$etc/token" # it could enrol other machines
+	rm -f "$etc/token" # it could enroll other machines
 	if [ -n "$token" ] && [ -n "$enrolled" ] && [ "$enrolled" = "$(cat "$identity")" ]; then
 		echo "This machine was enrolled already, so the token was not used."
 	fi

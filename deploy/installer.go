@@ -70,11 +70,11 @@ func (i Installer) Script() (string, error) {
 		"@SYSTEMD@\n", systemdUnit, "@OPENRC@\n", openRCScript, "@SYSV@\n", sysVScript).Replace(script), nil
 }
 
-// Enrolment says how a machine joins: with the text of an enrolment token, or else with the agent's settings discover and trust.
-type Enrolment struct{ Token, Discover, Trust string }
+// Enrollment says how a machine joins: with the text of an enrollment token, or else with the agent's settings discover and trust.
+type Enrollment struct{ Token, Discover, Trust string }
 
 // Line returns the shell command that downloads the script, checks it and runs it.
-func (i Installer) Line(how Enrolment) (string, error) {
+func (i Installer) Line(how Enrollment) (string, error) {
 	text, err := i.Script()
 	if err != nil {
 		return "", err
@@ -83,7 +83,7 @@ func (i Installer) Line(how Enrolment) (string, error) {
 	if strings.HasPrefix(i.Node, "https:") {
 		flags += "k" // the checksum authenticates the script, also if the machine does not know the node's CA
 	}
-	run := "MUSTER_ENROL_TOKEN=" + how.Token + ` sh "$f"`
+	run := "MUSTER_ENROLL_TOKEN=" + how.Token + ` sh "$f"`
 	if how.Token == "" {
 		run = `sh "$f" --discover '` + strings.ReplaceAll(how.Discover, "'", `'\''`) + "' --trust " + how.Trust
 	}

@@ -37,7 +37,7 @@ func TestCancelOfSentChange(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	a := r.newAgent()
-	a.enrol(r.newToken(0), "web1")
+	a.enroll(r.newToken(0), "web1")
 	s, ds := a.connect()
 	id, second := r.queueChange(a, 3), r.queueChange(a, 1)
 	o, _ := a.nextOrder(ds)
@@ -45,22 +45,22 @@ func TestCancelOfSentChange(t *testing.T) {
 	a.waitForReceipt(ds, 1)
 	r.cancel(id)
 	r.cancel(id) // has no further effect
-	cancelled := a.nextCancellation(ds, o.ID)
-	if cancelled.Sequence != o.Sequence || cancelled.Term != o.Term || cancelled.Steps() != 3 || cancelled.Contents != nil {
-		t.Errorf("the cancellation is %+v", cancelled)
+	canceled := a.nextCancellation(ds, o.ID)
+	if canceled.Sequence != o.Sequence || canceled.Term != o.Term || canceled.Steps() != 3 || canceled.Contents != nil {
+		t.Errorf("the cancellation is %+v", canceled)
 	}
 	r.newTerm()
 	a.nextCancellation(ds, o.ID)
-	if c := r.getChange(id); c.Done || !c.Cancelled || r.getChange(second).Order != "" {
+	if c := r.getChange(id); c.Done || !c.Canceled || r.getChange(second).Order != "" {
 		t.Errorf("before the agent has answered: %+v", c)
 	}
 	for n, step := range []int{1, 2} {
 		a.send(s, wire.KindResult, bus.TopicReply, oneStep(o.ID, uint64(n+2), wire.StepResult{Step: step, Status: wire.StatusSkipped,
-			Error: "cancelled: it had not started"}))
+			Error: "canceled: it had not started"}))
 	}
 	a.waitForReceipt(ds, 3)
 	c := r.getChange(id)
-	if !c.Done || c.Tasks[0].Status != model.TaskOK || c.Tasks[1].Status != model.TaskError || !strings.HasPrefix(c.Tasks[2].Error, "cancelled") {
+	if !c.Done || c.Tasks[0].Status != model.TaskOK || c.Tasks[1].Status != model.TaskError || !strings.HasPrefix(c.Tasks[2].Error, "canceled") {
 		t.Errorf("after the agent has answered: %+v", c)
 	}
 	poll.Until(r.t, "an order for the next change", func() bool { return r.getChange(second).Order != "" })
@@ -72,7 +72,7 @@ func TestCancelWhileAgentIsDisconnected(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	a := r.newAgent()
-	a.enrol(r.newToken(0), "web1")
+	a.enroll(r.newToken(0), "web1")
 	id := r.queueChange(a, 1)
 	poll.Until(r.t, "the order is in the state", func() bool { return r.getChange(id).Order != "" })
 	r.cancel(id)
@@ -95,7 +95,7 @@ func TestCancelWhileAgentIsDisconnected(t *testing.T) {
 	// A change without an order ends at once.
 	second := r.queueChange(a, 2)
 	r.cancel(second)
-	if c := r.getChange(second); !c.Done || c.Tasks[1].Error != "cancelled: it had not started" || c.Order != "" {
+	if c := r.getChange(second); !c.Done || c.Tasks[1].Error != "canceled: it had not started" || c.Order != "" {
 		t.Errorf("%+v", c)
 	}
 }

@@ -18,7 +18,7 @@ func TestLargeFilesAreSentOnRequest(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	a := r.newAgent()
-	a.enrol(r.newToken(0), "web1")
+	a.enroll(r.newToken(0), "web1")
 	s, ds := a.connect()
 	large := make([]byte, 2500<<10)
 	_, _ = rand.Read(large)

@@ -29,19 +29,19 @@ func copyMachine(m *machine) *machine {
 	return c
 }
 
-// enrolAgain lets a stopped machine whose agent was deleted enrol with a new token, as muster-agent does.
-func (m *machine) enrolAgain(token wire.EnrolToken) {
+// enrollAgain lets a stopped machine whose agent was deleted enroll with a new token, as muster-agent does.
+func (m *machine) enrollAgain(token wire.EnrollToken) {
 	t := m.r.t
 	t.Helper()
 	ctx, cancel := context.WithTimeout(m.r.ctx, within)
 	defer cancel()
-	o := agent.EnrolOptions{Log: slog.New(slog.DiscardHandler), URLs: []string{"amqp://" + m.r.addr}, NetDial: m.r.dial, Token: token, Name: "web1"}
-	for _, enrol := range []func(context.Context, *agent.State, agent.EnrolOptions) error{agent.LeaveIfDeleted, agent.Enrol} {
+	o := agent.EnrollOptions{Log: slog.New(slog.DiscardHandler), URLs: []string{"amqp://" + m.r.addr}, NetDial: m.r.dial, Token: token, Name: "web1"}
+	for _, enroll := range []func(context.Context, *agent.State, agent.EnrollOptions) error{agent.LeaveIfDeleted, agent.Enroll} {
 		st, err := agent.OpenState(m.dir)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := enrol(ctx, st, o); err != nil && !errors.Is(err, agent.ErrDeleted) {
+		if err := enroll(ctx, st, o); err != nil && !errors.Is(err, agent.ErrDeleted) {
 			t.Fatal(err)
 		}
 		m.id = st.AgentID()
@@ -83,7 +83,7 @@ func TestCopiedAgentGetsNoOrders(t *testing.T) {
 		r.update(func(tx *state.Tx) error { return orchestrate.Separate(tx, r.org, m.host, token.ID) })
 		old := m.id
 		m.stop()
-		m.enrolAgain(token)
+		m.enrollAgain(token)
 		m.start()
 		m.waitDone(change)
 		if a, ok := state.Find[model.Agent](r.db.Local(), model.AgentOfHost(m.host)); !ok || a.ID != m.id || m.id == old {

@@ -29,7 +29,7 @@ func (d *Dispatcher) onDiscovery(ctx context.Context, l *link, row *model.Discov
 	if len(m.Body) > maxDiscoveryRequest {
 		return fmt.Errorf("a request of %d bytes to join %s", len(m.Body), row.Name)
 	}
-	e, err := openEnrol(m.Body, row.TokenID, row.PublicKey)
+	e, err := openEnroll(m.Body, row.TokenID, row.PublicKey)
 	if err != nil {
 		return err
 	}
@@ -41,16 +41,16 @@ func (d *Dispatcher) onDiscovery(ctx context.Context, l *link, row *model.Discov
 	if keys.SigningKeyOf(view, model.OrgPublicKeys(e.Trusted)) == nil { // it would refuse its Welcome, so it is not listed
 		answer, err := wire.SignIntroduction(keys.Signing, keys.Public.Generation)
 		if err == nil {
-			d.sendEnrolAnswer(ctx, l, e, answer)
+			d.sendEnrollAnswer(ctx, l, e, answer)
 		}
 		return err
 	}
 	agent, err := d.admit(ctx, row, e, m.Source)
-	return d.answerEnrol(ctx, l, row.OrgID, e, agent, err)
+	return d.answerEnroll(ctx, l, row.OrgID, e, agent, err)
 }
 
 // admit returns the agent of a machine that was accepted, or why it is not. It puts an undecided machine on the waiting list.
-func (d *Dispatcher) admit(ctx context.Context, row *model.DiscoveryRow, e wire.Enrol, from netip.Addr) (*model.Agent, error) {
+func (d *Dispatcher) admit(ctx context.Context, row *model.DiscoveryRow, e wire.Enroll, from netip.Addr) (*model.Agent, error) {
 	view, now := d.cfg.Store.Local(), time.Now()
 	if a, ok := state.Get[model.Agent](view, e.Agent); ok {
 		if a.OrgID == row.OrgID && a.TokenID == row.TokenID {

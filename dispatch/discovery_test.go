@@ -23,7 +23,7 @@ import (
 )
 
 // startDiscovery turns discovery on with rules, and returns its token.
-func (r *rig) startDiscovery(networks ...string) wire.EnrolToken {
+func (r *rig) startDiscovery(networks ...string) wire.EnrollToken {
 	token := wire.DiscoveryToken("acme/prod")
 	token.Key = r.keys.Signing
 	r.update(func(tx *state.Tx) error {
@@ -53,7 +53,7 @@ func (r *rig) discover(name, trust string) *candidate {
 	ctx, cancel := context.WithCancel(r.ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		c.done <- agent.Discover(ctx, st, agent.EnrolOptions{Log: slog.New(slog.DiscardHandler), URLs: []string{"amqp://" + r.addr}, Name: name},
+		c.done <- agent.Discover(ctx, st, agent.EnrollOptions{Log: slog.New(slog.DiscardHandler), URLs: []string{"amqp://" + r.addr}, Name: name},
 			agent.Discovery{Name: "acme/prod", Trust: trust, Interval: 200 * time.Millisecond, Waiting: func(status string) { c.status.Store(status) }})
 	})
 	r.t.Cleanup(func() { cancel(); wg.Wait(); st.Close() })
@@ -81,7 +81,7 @@ func (c *candidate) listed() orchestrate.Candidate {
 
 func (c *candidate) becomes(host string) {
 	c.r.t.Helper()
-	poll.Until(c.r.t, "the enrolment as "+host, func() bool { return len(c.done) > 0 })
+	poll.Until(c.r.t, "the enrollment as "+host, func() bool { return len(c.done) > 0 })
 	if err := <-c.done; err != nil || c.state.Identity.Host != host || c.state.Identity.OrgID != c.r.org {
 		c.r.t.Fatalf("the machine is %+v: %v", c.state.Identity, err)
 	}
@@ -158,7 +158,7 @@ func TestMachineThatClaimsExistingNameIsShownAndNoRuleAcceptsIt(t *testing.T) {
 	impostor.becomes("db1")
 }
 
-func TestFloodOfPendingKeysCommitsNothingAndTokensStillEnrol(t *testing.T) {
+func TestFloodOfPendingKeysCommitsNothingAndTokensStillEnroll(t *testing.T) {
 	t.Parallel()
 	floodWithPendingKeys(t, 200)
 }
@@ -170,13 +170,13 @@ func floodWithPendingKeys(t *testing.T, keys int) {
 	discovery, token := r.startDiscovery("192.0.2.0/24"), r.newToken(1)
 	r.discover("first", discovery.Trust()).listed()
 	before := r.db.Local().Index()
-	s, sealing := r.newAgent().dial(bus.EnrolUser(discovery.ID), discovery.PrivateKey()), r.newAgent().sealingKey()
+	s, sealing := r.newAgent().dial(bus.EnrollUser(discovery.ID), discovery.PrivateKey()), r.newAgent().sealingKey()
 	flood := func(n int) {
 		for range n {
 			a := r.newAgent()
-			body, err := wire.SignEnrol(discovery, a.key, wire.Enrol{Name: a.id, SealingKey: sealing, ReplyTo: bus.EnrolReplyQueue(discovery.ID, a.id)})
+			body, err := wire.SignEnroll(discovery, a.key, wire.Enroll{Name: a.id, SealingKey: sealing, ReplyTo: bus.EnrollReplyQueue(discovery.ID, a.id)})
 			if err == nil {
-				err = s.Publish(r.ctx, bus.ExchangeEnrol, bus.KeyEnrol, false, body)
+				err = s.Publish(r.ctx, bus.ExchangeEnroll, bus.KeyEnroll, false, body)
 			}
 			if err != nil {
 				t.Error(err)
@@ -191,7 +191,7 @@ func floodWithPendingKeys(t *testing.T, keys int) {
 	}
 	var wg sync.WaitGroup
 	wg.Go(func() { flood(keys / 10) })
-	if w, refusal := r.newAgent().enrol(token, "web1"); w.Host != "web1" {
+	if w, refusal := r.newAgent().enroll(token, "web1"); w.Host != "web1" {
 		t.Errorf("a machine with a token: %q", refusal)
 	}
 	wg.Wait()

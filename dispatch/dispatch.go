@@ -233,7 +233,7 @@ func (d *Dispatcher) runQueueCleanup(ctx context.Context) error {
 		if ws.Wait(ctx) != nil {
 			return nil
 		}
-		sleep(ctx, min(10*pauseFactor*took, maxPause)) // each enrolment ends the wait
+		sleep(ctx, min(10*pauseFactor*took, maxPause)) // each enrollment ends the wait
 	}
 }
 

@@ -16,7 +16,7 @@ func TestOrdersAndReplies(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	a := r.newAgent()
-	if w, no := a.enrol(r.newToken(0), "web1"); no != "" || w.Host != "web1" || w.Organization != "acme" || w.Environment != "prod" {
+	if w, no := a.enroll(r.newToken(0), "web1"); no != "" || w.Host != "web1" || w.Organization != "acme" || w.Environment != "prod" {
 		t.Fatalf("welcome %+v, refusal %q", w, no)
 	}
 	s, ds := a.connect()
@@ -63,7 +63,7 @@ func TestNewLeaderSendsSameBytes(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	a := r.newAgent()
-	a.enrol(r.newToken(0), "web1")
+	a.enroll(r.newToken(0), "web1")
 	_, ds := a.connect()
 	r.queueChange(a, 1)
 	_, before := a.nextOrder(ds)
@@ -81,7 +81,7 @@ func TestOrderSurvivesLossOfHub(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	a := r.newAgent()
-	a.enrol(r.newToken(0), "web1")
+	a.enroll(r.newToken(0), "web1")
 	r.hub.Load().Kill()
 	id := r.queueChange(a, 1)
 	poll.Until(r.t, "the order is in the state", func() bool { return r.getChange(id).Order != "" })
@@ -108,8 +108,8 @@ func TestForgedReplyIsRefused(t *testing.T) {
 	r := newRig(t)
 	a, b := r.newAgent(), r.newAgent()
 	tok := r.newToken(0)
-	a.enrol(tok, "web1")
-	b.enrol(tok, "web2")
+	a.enroll(tok, "web1")
+	b.enroll(tok, "web2")
 	_, ads := a.connect()
 	bs, bds := b.connect()
 	id := r.queueChange(a, 1)
@@ -127,24 +127,24 @@ func TestForgedReplyIsRefused(t *testing.T) {
 	}
 }
 
-func TestEnrolmentRefused(t *testing.T) {
+func TestEnrollmentRefused(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	once := r.newToken(1)
 	a := r.newAgent()
-	if _, no := a.enrol(once, "web1"); no != "" {
+	if _, no := a.enroll(once, "web1"); no != "" {
 		t.Fatal(no)
 	}
-	if w, no := a.enrol(once, "web1"); no != "" || w.Host != "web1" {
+	if w, no := a.enroll(once, "web1"); no != "" || w.Host != "web1" {
 		t.Fatalf("the same agent enrolled again: %+v %q", w, no)
 	}
-	if _, no := r.newAgent().enrol(once, "web2"); !strings.Contains(no, "used up") {
+	if _, no := r.newAgent().enroll(once, "web2"); !strings.Contains(no, "used up") {
 		t.Errorf("a used-up token: %q", no)
 	}
-	if _, no := r.newAgent().enrol(r.newToken(0), "web1"); !strings.Contains(no, "has a machine already") {
+	if _, no := r.newAgent().enroll(r.newToken(0), "web1"); !strings.Contains(no, "has a machine already") {
 		t.Errorf("a taken name: %q", no)
 	}
-	if _, no := r.newAgent().enrol(r.newToken(0), "no such/name"); !strings.Contains(no, "is invalid") {
+	if _, no := r.newAgent().enroll(r.newToken(0), "no such/name"); !strings.Contains(no, "is invalid") {
 		t.Errorf("a bad name: %q", no)
 	}
 	if n := len(state.Keys[model.Agent](r.db.Local(), model.AllAgents)); n != 1 {

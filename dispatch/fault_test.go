@@ -66,7 +66,7 @@ func TestHangingHubDelaysNoOrders(t *testing.T) {
 		var queues []<-chan bus.Delivery
 		for i := range 6 {
 			a := r.newAgent()
-			a.enrol(tok, fmt.Sprint("web", i))
+			a.enroll(tok, fmt.Sprint("web", i))
 			_, ds := a.connect()
 			agents, queues = append(agents, a), append(queues, ds)
 		}
@@ -87,15 +87,15 @@ func TestHangingHubDelaysNoOrders(t *testing.T) {
 	})
 }
 
-// enrolMany enrols n agents without the bus.
-func (r *rig) enrolMany(n int) []*FakeAgent {
+// enrollMany enrolls n agents without the bus.
+func (r *rig) enrollMany(n int) []*FakeAgent {
 	r.t.Helper()
 	tok := r.newToken(0)
 	var agents []*FakeAgent
 	for i := range n {
 		a := r.newAgent()
 		r.update(func(tx *state.Tx) error {
-			_, err := orchestrate.Enrol(tx, orchestrate.Enrolment{
+			_, err := orchestrate.Enroll(tx, orchestrate.Enrollment{
 				TokenID: tok.ID, AgentID: a.id, PublicKey: a.key.Public().(ed25519.PublicKey), SealingKey: a.sealingKey(), Name: fmt.Sprint("bulk", i),
 			})
 			return err
@@ -109,7 +109,7 @@ func TestLargeOrdersTakeSeveralCommits(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	r.stopDispatch()
-	agents := r.enrolMany(12)
+	agents := r.enrollMany(12)
 	var ids []string
 	for _, a := range agents {
 		ids = append(ids, r.queueLargeChange(a, 300))
@@ -148,7 +148,7 @@ func TestFailingOrderDelaysNoOtherHost(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	r.stopDispatch()
-	agents := r.enrolMany(3)
+	agents := r.enrollMany(3)
 	var ids []string
 	for _, a := range agents {
 		ids = append(ids, r.queueChange(a, 1))
@@ -184,7 +184,7 @@ func TestReplyIsRetriedWhenStoreFails(t *testing.T) {
 			r.store = f
 			r.startDispatch()
 			a := r.newAgent()
-			a.enrol(r.newToken(0), "web1")
+			a.enroll(r.newToken(0), "web1")
 			s, ds := a.connect()
 			id := r.queueChange(a, 1)
 			o, _ := a.nextOrder(ds)
@@ -214,7 +214,7 @@ func TestTooLargeReplyIsRecordedCut(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	a := r.newAgent()
-	a.enrol(r.newToken(0), "web1")
+	a.enroll(r.newToken(0), "web1")
 	s, ds := a.connect()
 	id := r.queueChange(a, 2)
 	o, _ := a.nextOrder(ds)
@@ -237,7 +237,7 @@ func TestDeletedAgentLosesItsQueue(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	a := r.newAgent()
-	a.enrol(r.newToken(0), "web1")
+	a.enroll(r.newToken(0), "web1")
 	_, ds := a.connect()
 	r.queueChange(a, 1)
 	o, _ := a.nextOrder(ds)
@@ -274,7 +274,7 @@ func TestRepeatedOrderHasSameBytes(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	a := r.newAgent()
-	a.enrol(r.newToken(0), "web1")
+	a.enroll(r.newToken(0), "web1")
 	s, ds := a.connect()
 	r.queueChange(a, 2)
 	o, first := a.nextOrder(ds)

@@ -87,7 +87,7 @@ func TestFloodingAgentDelaysNoOtherOnRabbitMQ(t *testing.T) {
 func checkDivertedAgentIsHeard(r *rig) {
 	r.newTerm()
 	a, started := r.newAgent(), time.Now()
-	a.enrol(r.newToken(1), "loud")
+	a.enroll(r.newToken(1), "loud")
 	session, _ := a.connect()
 	for i := range 3 {
 		for range 20 {
@@ -109,8 +109,8 @@ func testFlood(t *testing.T, r *rig) {
 	r.newTerm()
 	bad, good := r.newAgent(), r.newAgent()
 	tok := r.newToken(2)
-	bad.enrol(tok, "bad")
-	good.enrol(tok, "good")
+	bad.enroll(tok, "bad")
+	good.enroll(tok, "good")
 
 	session, orders := bad.connect()
 	change := r.queueChange(bad, 1)
@@ -122,14 +122,14 @@ func testFlood(t *testing.T, r *rig) {
 	signed := bad.sign(wire.KindResult, reply)
 	replies := bad.flood(bus.TopicReply, func() []byte { return signed })
 	other := r.newAgent() // another one with thousands of alerts
-	other.enrol(r.newToken(1), "other")
+	other.enroll(r.newToken(1), "other")
 	var sequence atomic.Uint64
 	alerts := other.flood(bus.TopicAlert, func() []byte {
 		n := sequence.Add(1)
 		return other.sign(wire.KindAlert, wire.Alert{Origin: wire.Origin{Application: "web", Type: "files", Name: "conf"}, Sequence: n, Collection: "files", Resource: fmt.Sprint("/", n), At: time.Now()})
 	})
 	beat := r.newAgent()
-	beat.enrol(r.newToken(1), "beat")
+	beat.enroll(r.newToken(1), "beat")
 	presence := beat.sign(wire.KindPresence, wire.Presence{Agent: beat.id, Version: "1", Started: time.Now()})
 	beats := beat.flood(bus.TopicPresence, func() []byte { return presence })
 	poll.Until(r.t, "the floods have begun", func() bool { return replies.Load() > 900 && alerts.Load() > 900 && beats.Load() > 900 })
@@ -165,29 +165,29 @@ func testFlood(t *testing.T, r *rig) {
 	})
 }
 
-// TestFloodOfEnrolmentsDelaysNoOther uses a token that was used up, with a broker that does not slow its holder down.
-func TestFloodOfEnrolmentsDelaysNoOther(t *testing.T) {
+// TestFloodOfEnrollmentsDelaysNoOther uses a token that was used up, with a broker that does not slow its holder down.
+func TestFloodOfEnrollmentsDelaysNoOther(t *testing.T) {
 	ofHub := limits.Default()
 	ofHub.MessagesPerSecond, ofHub.BytesPerSecond = 1e6, 1<<30
 	r := newRigWithLimits(t, ofHub)
 	r.store = &diskStore{Store: nodeStore{r.db}}
 	r.newTerm()
 	used := r.newToken(1)
-	r.newAgent().enrol(used, "first")
+	r.newAgent().enroll(used, "first")
 	var requests [][]byte
 	for i := range 100 {
 		a := r.newAgent()
-		b, err := wire.SignEnrol(used, a.key, wire.Enrol{Name: fmt.Sprint("n", i), SealingKey: a.sealingKey(), ReplyTo: bus.EnrolReplyQueue(used.ID, a.id), At: time.Now()})
+		b, err := wire.SignEnroll(used, a.key, wire.Enroll{Name: fmt.Sprint("n", i), SealingKey: a.sealingKey(), ReplyTo: bus.EnrollReplyQueue(used.ID, a.id), At: time.Now()})
 		if err != nil {
 			t.Fatal(err)
 		}
 		requests = append(requests, b)
 	}
 	var n atomic.Int64
-	sent := r.newAgent().floodAs(bus.EnrolUser(used.ID), used.PrivateKey(), bus.ExchangeEnrol, bus.KeyEnrol, func() []byte { return requests[int(n.Add(1))%len(requests)] })
+	sent := r.newAgent().floodAs(bus.EnrollUser(used.ID), used.PrivateKey(), bus.ExchangeEnroll, bus.KeyEnroll, func() []byte { return requests[int(n.Add(1))%len(requests)] })
 	poll.Until(r.t, "the flood has begun", func() bool { return sent.Load() > 2000 })
 	for i := range 3 {
-		if _, refusal := r.newAgent().enrol(r.newToken(1), fmt.Sprint("other", i)); refusal != "" {
+		if _, refusal := r.newAgent().enroll(r.newToken(1), fmt.Sprint("other", i)); refusal != "" {
 			t.Error(refusal)
 		}
 	}

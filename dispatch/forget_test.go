@@ -21,7 +21,7 @@ func TestDeletedAgentsAndTokensAreDisconnected(t *testing.T) {
 	r := newRig(t)
 	connected := func(name string) (*bus.Session, string) {
 		a := r.newAgent()
-		if _, refusal := a.enrol(r.newToken(1), name); refusal != "" {
+		if _, refusal := a.enroll(r.newToken(1), name); refusal != "" {
 			t.Fatal(refusal)
 		}
 		s := a.dial(bus.AgentUser(a.id), a.key) // without a consumer, so the deletion of the queue does not end it
@@ -43,10 +43,10 @@ func TestDeletedAgentsAndTokensAreDisconnected(t *testing.T) {
 
 	second, host := connected("second")
 	token := r.newToken(0)
-	enrolling := r.newAgent().dial(bus.EnrolUser(token.ID), token.PrivateKey())
+	enrolling := r.newAgent().dial(bus.EnrollUser(token.ID), token.PrivateKey())
 	r.stopDispatch()
 	r.update(func(tx *state.Tx) error {
-		state.Delete[model.EnrolToken](tx, token.ID)
+		state.Delete[model.EnrollToken](tx, token.ID)
 		return orchestrate.DeleteInstance(tx, r.org, host)
 	})
 	closed("an agent that was deleted without a leader", second)
@@ -57,7 +57,7 @@ func TestDeletedAgentsAndTokensAreDisconnected(t *testing.T) {
 }
 
 // The agent keeps its keys while it is enrolled, and while it has only the token that it used.
-func TestForgottenAgentEnrolsAgainWithNewToken(t *testing.T) {
+func TestForgottenAgentEnrollsAgainWithNewToken(t *testing.T) {
 	t.Parallel()
 	r, m := newRestoreRig(t)
 	m.checkNewChangeRuns() // orders of the new host are numbered from 1 again
@@ -67,7 +67,7 @@ func TestForgottenAgentEnrolsAgainWithNewToken(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer st.Close()
-	o := agent.EnrolOptions{Log: slog.New(slog.DiscardHandler), URLs: []string{"amqp://" + r.addr}, Token: r.newToken(1), Name: "web1"}
+	o := agent.EnrollOptions{Log: slog.New(slog.DiscardHandler), URLs: []string{"amqp://" + r.addr}, Token: r.newToken(1), Name: "web1"}
 	if err := agent.LeaveIfDeleted(r.ctx, st, o); err != nil {
 		t.Errorf("an enrolled agent: %v", err)
 	}
@@ -93,7 +93,7 @@ func TestForgottenAgentEnrolsAgainWithNewToken(t *testing.T) {
 	if st, err = agent.OpenState(m.dir); err != nil {
 		t.Fatal(err)
 	}
-	if err := agent.Enrol(ctx, st, o); err != nil {
+	if err := agent.Enroll(ctx, st, o); err != nil {
 		t.Fatal(err)
 	}
 	if st.AgentID() == m.id {

@@ -17,7 +17,7 @@ func TestRepliesLostWithHubAreSentAgain(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	a := r.newAgent()
-	if _, no := a.enrol(r.newToken(0), "web1"); no != "" {
+	if _, no := a.enroll(r.newToken(0), "web1"); no != "" {
 		t.Fatal(no)
 	}
 	s, ds := a.connect()

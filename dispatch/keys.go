@@ -17,7 +17,7 @@ import (
 
 // foreignKeyProblem is shown for an agent that would refuse every order.
 const foreignKeyProblem = "it trusts a key of the organization that this cluster cannot derive, as after a restore without the newest cluster key: " +
-	"restore with the newest exported keys, or run muster machine reenrol"
+	"restore with the newest exported keys, or run muster machine reenroll"
 
 // seal returns a signed and encrypted message for an agent.
 func seal(r state.Reader, a *model.Agent, kind wire.Kind, body any) ([]byte, error) {
@@ -116,7 +116,7 @@ func (d *Dispatcher) exchangeKeys(ctx context.Context, l *link, a *model.Agent, 
 		return ""
 	}
 	if wire.CheckSealingKey(has.Sealing.Public) != nil || len(trusted.Sealing) != len(row.Public.Sealing) {
-		return "its keys are damaged: run muster machine reenrol"
+		return "its keys are damaged: run muster machine reenroll"
 	}
 	if k, err := agents.KeysOf(view, a.OrgID); err != nil || k.SigningKeyOf(view, trusted) == nil {
 		return foreignKeyProblem

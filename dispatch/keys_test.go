@@ -47,7 +47,7 @@ func TestEveryChangeRunsOnceAcrossTwoRotations(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	oldToken := r.newToken(0)
-	busy, offline := r.newMachine(), r.enrolMachine(r.newToken(0), "web2")
+	busy, offline := r.newMachine(), r.enrollMachine(r.newToken(0), "web2")
 	offline.stop()
 	goOn := busy.block("0")
 	changes := map[*machine][]string{}
@@ -64,7 +64,7 @@ func TestEveryChangeRunsOnceAcrossTwoRotations(t *testing.T) {
 	busy.waitDone(changes[busy][1])
 	r.rotateKeys()
 	queue(2)
-	late := r.enrolMachine(oldToken, "web3")
+	late := r.enrollMachine(oldToken, "web3")
 	late.checkNewChangeRuns()
 	deleteOld := func() int {
 		if err := agents.DeleteOldSealingKeys(r.ctx, r.db, r.db.Local()); err != nil {
@@ -127,14 +127,14 @@ func TestAgentWithForeignKeyShowsAProblemAndRotatesNothing(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	a := r.newAgent()
-	a.enrol(r.newToken(1), "web1")
+	a.enroll(r.newToken(1), "web1")
 	s, _ := a.connect()
 	keys := a.keyStatus()
 	keys.Organization.Generation = 5
 	beat := wire.Presence{Agent: a.id, Version: "1", Started: time.Now(), Keys: keys}
 	poll.Until(t, "the problem", func() bool {
 		a.send(s, wire.KindPresence, bus.TopicPresence, beat)
-		return strings.Contains(agents.Problem(r.db.Local(), r.hostOf(a)), "muster machine reenrol")
+		return strings.Contains(agents.Problem(r.db.Local(), r.hostOf(a)), "muster machine reenroll")
 	})
 	if g := r.orgKeys().Public.Generation; g != 0 {
 		t.Errorf("an agent moved the keys to generation %d", g)

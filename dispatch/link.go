@@ -106,7 +106,7 @@ func (d *Dispatcher) runLink(ctx context.Context, h Hub) {
 }
 
 // openLink declares the topology and the agents' queues on a hub and makes the link available. It does so
-// before it lists the agents: an agent that enrols meanwhile gets its queue from onEnrol.
+// before it lists the agents: an agent that enrolls meanwhile gets its queue from onEnroll.
 func (d *Dispatcher) openLink(ctx context.Context, l *link) (remove func(), err error) {
 	if err := bus.Declare(ctx, l.session); err != nil {
 		return nil, fmt.Errorf("declare topology: %w", err)
@@ -138,10 +138,10 @@ func (d *Dispatcher) consume(ctx context.Context, log *slog.Logger, l *link) err
 			return d.record(ctx, log, m, from, from.id, func() error { return d.onReply(ctx, l, m.Body) })
 		}},
 		{bus.QueuePresence, func(ctx context.Context, m bus.Delivery) bool { return d.takePresence(ctx, log, l, m) }},
-		{bus.QueueEnrolments, func(ctx context.Context, m bus.Delivery) bool {
+		{bus.QueueEnrollments, func(ctx context.Context, m bus.Delivery) bool {
 			// Machines with the same token need not wait for each other, but must not take all turns of their organization.
-			lane := fmt.Sprintf("%s %d", m.User, crc32.ChecksumIEEE(m.Body)%enrolmentsAtOnce)
-			return d.record(ctx, log, m, d.senderOf(m), lane, func() error { return d.onEnrol(ctx, l, m) })
+			lane := fmt.Sprintf("%s %d", m.User, crc32.ChecksumIEEE(m.Body)%enrollmentsAtOnce)
+			return d.record(ctx, log, m, d.senderOf(m), lane, func() error { return d.onEnroll(ctx, l, m) })
 		}},
 	} {
 		group.Go(func() error {
@@ -164,8 +164,8 @@ func (d *Dispatcher) consume(ctx context.Context, log *slog.Logger, l *link) err
 }
 
 const (
-	// enrolmentsAtOnce is the number of enrolments with one token that are handled at once.
-	enrolmentsAtOnce = 8
+	// enrollmentsAtOnce is the number of enrollments with one token that are handled at once.
+	enrollmentsAtOnce = 8
 	// sparePrefetch is how many more messages are fetched than may wait, so that there is always a next one to look at.
 	sparePrefetch = 100
 )

@@ -109,11 +109,11 @@ func (r *rig) newMachine() *machine {
 	r.stopDispatch()
 	r.heartbeat = 20 * time.Second // the real agent's interval
 	r.startDispatch()
-	return r.enrolMachine(r.newToken(0), "web1")
+	return r.enrollMachine(r.newToken(0), "web1")
 }
 
-// enrolMachine is newMachine for further machines.
-func (r *rig) enrolMachine(token wire.EnrolToken, name string) *machine {
+// enrollMachine is newMachine for further machines.
+func (r *rig) enrollMachine(token wire.EnrollToken, name string) *machine {
 	t := r.t
 	m := &machine{r: r, dir: t.TempDir(), runCount: map[string]int{}, blocked: map[string]chan struct{}{}, started: map[string]bool{}}
 	st, err := agent.OpenState(m.dir)
@@ -122,7 +122,7 @@ func (r *rig) enrolMachine(token wire.EnrolToken, name string) *machine {
 	}
 	ctx, cancel := context.WithTimeout(r.ctx, time.Minute)
 	defer cancel()
-	err = agent.Enrol(ctx, st, agent.EnrolOptions{Log: slog.New(slog.DiscardHandler), URLs: []string{"amqp://" + r.addr}, NetDial: r.dial, Token: token, Name: name})
+	err = agent.Enroll(ctx, st, agent.EnrollOptions{Log: slog.New(slog.DiscardHandler), URLs: []string{"amqp://" + r.addr}, NetDial: r.dial, Token: token, Name: name})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -64,7 +64,7 @@ func (r *rig) newTappedMachine() (*machine, *wiretap) {
 	}
 	r.heartbeat = 10 * time.Second
 	r.startDispatch()
-	m := r.enrolMachine(r.newToken(0), "web1")
+	m := r.enrollMachine(r.newToken(0), "web1")
 	advance(time.Minute)
 	tap.dials.Store(0)
 	tap.heartbeats.Store(0)
@@ -140,7 +140,7 @@ func TestAgentIsDownWhenItsRepeatsEnd(t *testing.T) {
 		r.heartbeat = 10 * time.Second
 		r.startDispatch()
 		a := r.newAgent()
-		a.enrol(r.newToken(0), "web1")
+		a.enroll(r.newToken(0), "web1")
 		s, _ := a.connect()
 		hb := wire.Presence{Agent: a.id, Version: "v1", Started: time.Now(), Connected: time.Now()}
 		for _, problem := range []string{"", "", "disk full", "disk full", "disk full", "disk full", "disk full", ""} {
@@ -162,7 +162,7 @@ func TestAgentIsDownWhenItsRepeatsEnd(t *testing.T) {
 type busyHub struct {
 	*hub.Hub
 	r          *rig
-	token      wire.EnrolToken
+	token      wire.EnrollToken
 	handshakes atomic.Int64 // that have used the certificate
 }
 
@@ -193,7 +193,7 @@ func (h *busyHub) login(organization string) (*bus.Session, error) {
 		URLs: []string{"amqps://busy:5671"}, NetDial: h.r.dial,
 		TLS: &tls.Config{InsecureSkipVerify: true, NextProtos: []string{bus.OrganizationProtocol + organization}},
 		Login: func(context.Context) (string, string, error) {
-			user := bus.EnrolUser(h.token.ID)
+			user := bus.EnrollUser(h.token.ID)
 			password, err := wire.SignLogin(user, 1, time.Now(), h.token.PrivateKey())
 			return user, password, err
 		},

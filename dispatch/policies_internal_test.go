@@ -95,7 +95,7 @@ func TestPolicyKeepsTheRulesOfAnApplicationWhoseExpansionFails(t *testing.T) {
 		"resources": [{"collection": "cron", "name": "c", "each": "${sites}", "attributes": {"user": "u${item}", "schedule": "@daily", "command": "${item}"}}],
 		"handlers": [{"on": ["file://site", "tree://t", "resource://cron/c"], "do": [{"action": "reload", "resource": "service://s"}]}]}`)
 	w.Do(w.PutTree(id, "in/a", "1"))
-	host := w.Enrol("a1", "h1")
+	host := w.Enroll("a1", "h1")
 	w.Do(w.Install(host, "web"))
 	w.Finish(host)
 	ps := newPolicies(time.Hour)

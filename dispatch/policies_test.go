@@ -16,7 +16,7 @@ func TestNewLeaderRepairsPolicyThatHeartbeatShowsAsOld(t *testing.T) {
 	t.Parallel()
 	inVirtualTime(t, func(t *testing.T, r *rig) {
 		a := r.newAgent()
-		welcome, _ := a.enrol(r.newToken(1), "web1")
+		welcome, _ := a.enroll(r.newToken(1), "web1")
 		session, deliveries := a.connect()
 		answerTo := func(digest string) (p wire.Policy) {
 			connected := time.Now()

@@ -21,8 +21,8 @@ func TestInvalidHeartbeatDelaysNoOther(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, r *rig) {
 		tok := r.newToken(2)
 		bad, good := r.newAgent(), r.newAgent()
-		bad.enrol(tok, "bad")
-		good.enrol(tok, "good")
+		bad.enroll(tok, "bad")
+		good.enroll(tok, "good")
 		session, _ := bad.connect()
 		for _, version := range []string{strings.Repeat("1", 300<<10), "1\n2"} {
 			bad.send(session, wire.KindPresence, bus.TopicPresence, wire.Presence{Agent: bad.id, Version: version, Started: time.Now()})
@@ -50,7 +50,7 @@ func TestManyAgentsAreLostAtOnce(t *testing.T) {
 			r.update(func(tx *state.Tx) error {
 				for i := range 50 {
 					name := fmt.Sprintf("h%d-%d", batch, i)
-					if _, err := orchestrate.Enrol(tx, orchestrate.Enrolment{TokenID: tok.ID, AgentID: name, PublicKey: r.keys.Signing, SealingKey: make([]byte, 32), Name: name}); err != nil {
+					if _, err := orchestrate.Enroll(tx, orchestrate.Enrollment{TokenID: tok.ID, AgentID: name, PublicKey: r.keys.Signing, SealingKey: make([]byte, 32), Name: name}); err != nil {
 						return err
 					}
 				}
@@ -74,7 +74,7 @@ func TestPresence(t *testing.T) {
 		r.heartbeat = 20 * time.Second // the real agent's interval
 		r.startDispatch()
 		a := r.newAgent()
-		a.enrol(r.newToken(0), "web1")
+		a.enroll(r.newToken(0), "web1")
 		s, _ := a.connect()
 		started := time.Now()
 		is := func(up bool, version string) func() bool {
@@ -115,7 +115,7 @@ func TestNextLeaderRecordsStopMessage(t *testing.T) {
 				r.store, r.heartbeat = f, time.Hour // agents do not go down by silence
 				r.startDispatch()
 				a := r.newAgent()
-				a.enrol(r.newToken(0), "web1")
+				a.enroll(r.newToken(0), "web1")
 				s, _ := a.connect()
 				started := time.Now()
 				a.send(s, wire.KindPresence, bus.TopicPresence, wire.Presence{Agent: a.id, Version: "v1", Started: started})

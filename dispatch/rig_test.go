@@ -213,14 +213,14 @@ func (r *rig) newTerm() {
 	r.startDispatch()
 }
 
-// newToken creates an enrolment token.
-func (r *rig) newToken(uses int) wire.EnrolToken {
+// newToken creates an enrollment token.
+func (r *rig) newToken(uses int) wire.EnrollToken {
 	r.t.Helper()
 	seed := make([]byte, ed25519.SeedSize)
 	rand.Read(seed)
-	tok := wire.EnrolToken{ID: strings.ToLower(rand.Text()), Seed: seed, Key: r.keys.Signing, OrgID: r.org, Organization: "acme", Environment: "prod"}
+	tok := wire.EnrollToken{ID: strings.ToLower(rand.Text()), Seed: seed, Key: r.keys.Signing, OrgID: r.org, Organization: "acme", Environment: "prod"}
 	r.update(func(tx *state.Tx) error {
-		_, err := orchestrate.CreateEnrolToken(tx, r.env, tok.ID, tok.PrivateKey().Public().(ed25519.PublicKey), uses, time.Time{}, "test")
+		_, err := orchestrate.CreateEnrollToken(tx, r.env, tok.ID, tok.PrivateKey().Public().(ed25519.PublicKey), uses, time.Time{}, "test")
 		return err
 	})
 	return tok
@@ -294,13 +294,13 @@ func (a *FakeAgent) dial(user string, key ed25519.PrivateKey) *bus.Session {
 	return s
 }
 
-// enrol enrols the agent and returns the verified response.
-func (a *FakeAgent) enrol(tok wire.EnrolToken, name string) (w wire.Welcome, refusal string) {
+// enroll enrolls the agent and returns the verified response.
+func (a *FakeAgent) enroll(tok wire.EnrollToken, name string) (w wire.Welcome, refusal string) {
 	t := a.r.t
 	t.Helper()
-	s := a.dial(bus.EnrolUser(tok.ID), tok.PrivateKey())
+	s := a.dial(bus.EnrollUser(tok.ID), tok.PrivateKey())
 	defer s.Close() // its queue is exclusive, and the next attempt uses the same name
-	queue, err := bus.DeclareEnrolReplyQueue(a.r.ctx, s, tok.ID, a.id)
+	queue, err := bus.DeclareEnrollReplyQueue(a.r.ctx, s, tok.ID, a.id)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -308,14 +308,14 @@ func (a *FakeAgent) enrol(tok wire.EnrolToken, name string) (w wire.Welcome, ref
 	if err != nil {
 		t.Fatal(err)
 	}
-	body, err := wire.SignEnrol(tok, a.key, wire.Enrol{Name: name, SealingKey: a.sealingKey(), ReplyTo: queue, At: time.Now()})
+	body, err := wire.SignEnroll(tok, a.key, wire.Enroll{Name: name, SealingKey: a.sealingKey(), ReplyTo: queue, At: time.Now()})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := s.Publish(a.r.ctx, bus.ExchangeEnrol, bus.KeyEnrol, true, body); err != nil {
+	if err := s.Publish(a.r.ctx, bus.ExchangeEnroll, bus.KeyEnroll, true, body); err != nil {
 		if bus.IsNotFound(err) || errors.Is(err, bus.ErrReturned) { // the dispatcher has not declared the exchange yet
 			s.Close()
-			return a.enrol(tok, name)
+			return a.enroll(tok, name)
 		}
 		t.Fatal(err)
 	}

@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	// collectTTL is how long an agent accepts a request. It is short, so that a request in a queue hardly outlasts a cancelled run.
+	// collectTTL is how long an agent accepts a request. It is short, so that a request in a queue hardly outlasts a canceled run.
 	collectTTL = 2 * time.Minute
 	// runsPerAgent is how many runs an agent is asked for at once. Its queue also holds orders.
 	runsPerAgent = 8

@@ -33,7 +33,7 @@ func TestInventoryIsRequestedUntilRecorded(t *testing.T) {
 	r.heartbeat = time.Hour // the agent stays online
 	r.newTerm()
 	a := r.newAgent()
-	a.enrol(r.newToken(1), "web1")
+	a.enroll(r.newToken(1), "web1")
 	s, ds := a.connect()
 	agent, _ := state.Get[model.Agent](r.db.Local(), a.id)
 	value := []byte(`{"os":"debian"}`)

@@ -11,16 +11,16 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-func TestFakeAgentEnrolsAfterASuspension(t *testing.T) {
+func TestFakeAgentEnrollsAfterASuspension(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	a, token := r.newAgent(), r.newToken(1)
 	r.update(rulestest.Suspend(r.org))
-	if _, refusal := a.enrol(token, "web1"); !strings.Contains(refusal, "suspended") {
+	if _, refusal := a.enroll(token, "web1"); !strings.Contains(refusal, "suspended") {
 		t.Fatalf("the refusal is %q", refusal)
 	}
 	r.update(rulestest.Resume(r.org))
-	if w, refusal := a.enrol(token, "web1"); w.Host != "web1" {
+	if w, refusal := a.enroll(token, "web1"); w.Host != "web1" {
 		t.Errorf("the refusal is %q", refusal)
 	}
 }
@@ -29,7 +29,7 @@ func TestOrderThatOutlastsASuspensionReachesFakeAgent(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	a := r.newAgent()
-	a.enrol(r.newToken(0), "web1")
+	a.enroll(r.newToken(0), "web1")
 	_, ds := a.connect()
 	r.stopDispatch()
 	change := r.queueChange(a, 1)
@@ -43,7 +43,7 @@ func TestOrderThatOutlastsASuspensionReachesFakeAgent(t *testing.T) {
 	})
 	r.update(rulestest.Suspend(r.org))
 	r.startDispatch()
-	r.newAgent().enrol(r.newToken(0), "web2") // the dispatcher is at work
+	r.newAgent().enroll(r.newToken(0), "web2") // the dispatcher is at work
 	r.update(func(tx *state.Tx) error { return rulestest.Err(agents.ExpireOrder(tx, "old")) })
 	if o, _ := state.Get[model.Order](r.db.Local(), "old"); o.Done {
 		t.Fatal("the order has expired")

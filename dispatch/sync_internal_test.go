@@ -35,7 +35,7 @@ func TestOutboxReadsNothingOfAgentsWhoseSyncRequestIsNotDue(t *testing.T) {
 	for i := range offline {
 		id := fmt.Sprint("agent", i)
 		w.Do(func(tx *state.Tx) error {
-			return rulestest.Err(orchestrate.Enrol(tx, rulestest.Enrolment("any", id, id)))
+			return rulestest.Err(orchestrate.Enroll(tx, rulestest.Enrollment("any", id, id)))
 		})
 	}
 	w.DB.Restore(t, w.DB.Save(t))

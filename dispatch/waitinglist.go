@@ -50,14 +50,14 @@ func (w *waitingList) put(r state.Reader, orgID string, c *orchestrate.Candidate
 		}
 		w.drop(orgID, func(other orchestrate.Candidate) bool { return other.EnvID == c.EnvID && !other.Pending(r) })
 	}
-	all, neighbours, own := w.byOrg[orgID][c.EnvID], 0, network(c.Address)
+	all, neighbors, own := w.byOrg[orgID][c.EnvID], 0, network(c.Address)
 	for code, other := range all {
 		if code == c.Code {
 			continue
 		}
 		c.Shared = c.Shared || other.Name == c.Name && other.Pending(r)
 		if own.Contains(other.Address) {
-			neighbours++
+			neighbors++
 		}
 	}
 	old, known := all[c.Code]
@@ -65,7 +65,7 @@ func (w *waitingList) put(r state.Reader, orgID string, c *orchestrate.Candidate
 	case known && old.AgentID != c.AgentID:
 		c.Shared = true // so that no rule accepts it
 		return "another machine has the same code"
-	case neighbours >= maxPendingPerAddress:
+	case neighbors >= maxPendingPerAddress:
 		return "too many machines with this address are pending"
 	case known:
 		c.Since = old.Since

@@ -40,9 +40,9 @@ type Description struct {
 	Name, Text string // shown to users
 	// Connection is the key of the setting with the address of the platform, or "".
 	Connection string
-	// EnrolWithin is the timeout for the agent of a new machine to enrol; 0 means no limit. For distributions without the
+	// EnrollWithin is the timeout for the agent of a new machine to enroll; 0 means no limit. For distributions without the
 	// setting "image", InstallWithin replaces it unless it is 0. The setting "provision.timeout" overrides both.
-	EnrolWithin, InstallWithin time.Duration
+	EnrollWithin, InstallWithin time.Duration
 	// StopWithin is the timeout of an orderly shutdown; 0 means no limit.
 	StopWithin time.Duration
 	// AtStart and AtCreate list the settings whose changes reach an existing machine at its next start, and never.
@@ -90,7 +90,7 @@ type Agent struct {
 	Host    string // name
 	URI     string // as the agent reports it
 	Problem string // what a person must change before it can be used; then the other fields may be empty
-	// Dial connects to libvirt's socket, or else to a port of VNC on the loopback. ctx limits only the dialling. Errors are temporary.
+	// Dial connects to libvirt's socket, or else to a port of VNC on the loopback. ctx limits only the dialing. Errors are temporary.
 	Dial func(ctx context.Context, vncPort int) (net.Conn, error)
 }
 
@@ -141,9 +141,9 @@ const (
 type Spec struct {
 	Organization, Environment, Host string
 	HostID                          string
-	// Token is the enrolment token of the machine's agent. It is secret, and valid once and only for this machine.
+	// Token is the enrollment token of the machine's agent. It is secret, and valid once and only for this machine.
 	Token string
-	// Agentless is true for a machine that gets no agent. Its token enrols nothing, and its user data or answer file reports done.
+	// Agentless is true for a machine that gets no agent. Its token enrolls nothing, and its user data or answer file reports done.
 	Agentless bool
 	// Distribution is the operating system, or nil if the host has none.
 	Distribution *Distribution
@@ -152,7 +152,7 @@ type Spec struct {
 	// Packages and Services are the names that the host's applications list.
 	Packages, Services []string
 	// URLs holds the addresses of the distribution's rendered files, by name, and ReportURL the one to which an installer
-	// reports. They are secrets, and valid until the agent enrols.
+	// reports. They are secrets, and valid until the agent enrolls.
 	URLs      map[string]string
 	ReportURL string
 	Installer InstallerReport

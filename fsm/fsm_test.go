@@ -265,13 +265,13 @@ func TestCommitThatContradictsTheRowsIsRefused(t *testing.T) {
 // sink takes what Persist writes.
 type sink struct {
 	bytes.Buffer
-	closed, cancelled bool
-	fail              error
+	closed, canceled bool
+	fail             error
 }
 
 func (s *sink) ID() string    { return "test" }
 func (s *sink) Close() error  { s.closed = true; return nil }
-func (s *sink) Cancel() error { s.cancelled = true; return nil }
+func (s *sink) Cancel() error { s.canceled = true; return nil }
 func (s *sink) Write(p []byte) (int, error) {
 	if s.fail != nil {
 		return 0, s.fail
@@ -287,8 +287,8 @@ func persist(t testing.TB, m *machine) []byte {
 	}
 	defer sn.Release()
 	var s sink
-	if err := sn.Persist(&s); err != nil || !s.closed || s.cancelled {
-		t.Fatalf("persist: %v, closed %v, cancelled %v", err, s.closed, s.cancelled)
+	if err := sn.Persist(&s); err != nil || !s.closed || s.canceled {
+		t.Fatalf("persist: %v, closed %v, canceled %v", err, s.closed, s.canceled)
 	}
 	return s.Bytes()
 }
@@ -376,8 +376,8 @@ func TestPersistCancelsOnError(t *testing.T) {
 	defer sn.Release()
 	full := errors.New("no space")
 	s := sink{fail: full}
-	if err := sn.Persist(&s); !errors.Is(err, full) || !s.cancelled || s.closed {
-		t.Errorf("persist: %v, cancelled %v, closed %v", err, s.cancelled, s.closed)
+	if err := sn.Persist(&s); !errors.Is(err, full) || !s.canceled || s.closed {
+		t.Errorf("persist: %v, canceled %v, closed %v", err, s.canceled, s.closed)
 	}
 }
 

@@ -51,7 +51,7 @@ func example(t *testing.T, app library.Application) map[string]json.RawMessage {
 func debianHost(t *testing.T) (*rulestest.World, string) {
 	t.Helper()
 	w := rulestest.New(t)
-	host := w.Enrol("a1", "h1")
+	host := w.Enroll("a1", "h1")
 	w.Do(func(tx *state.Tx) error {
 		h, _ := state.Get[model.HostRow](tx, host)
 		return inventory.Put(tx, h, model.DocumentFacts, []byte(debian12))

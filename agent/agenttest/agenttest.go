@@ -29,8 +29,8 @@ import (
 
 // Orchestrator is one organization and its hub.
 type Orchestrator struct {
-	URL   string          // of the hub, amqps://
-	Token wire.EnrolToken // good for any number of enrolments
+	URL   string           // of the hub, amqps://
+	Token wire.EnrollToken // good for any number of enrollments
 
 	t        testing.TB
 	key      ed25519.PrivateKey
@@ -39,7 +39,7 @@ type Orchestrator struct {
 
 	mu       sync.Mutex
 	hub      *hub.Hub
-	refuse   string // reason for refusing enrolments; "" accepts them
+	refuse   string // reason for refusing enrollments; "" accepts them
 	mute     bool   // send no receipts
 	agents   map[string]wire.Orchestrator
 	names    map[string]string
@@ -66,7 +66,7 @@ func Start(t testing.TB, adjust ...func(*hub.Config)) *Orchestrator {
 	sum := sha256.Sum256(ca)
 	o := &Orchestrator{
 		t: t, key: key, agents: map[string]wire.Orchestrator{}, names: map[string]string{}, results: map[string]map[int]wire.StepResult{}, contents: map[string][]byte{},
-		Token: wire.EnrolToken{ID: hex.EncodeToString(seed[:8]), Seed: seed, CA: hex.EncodeToString(sum[:]),
+		Token: wire.EnrollToken{ID: hex.EncodeToString(seed[:8]), Seed: seed, CA: hex.EncodeToString(sum[:]),
 			Key: key.Public().(ed25519.PublicKey), OrgID: wire.KeyID(key.Public().(ed25519.PublicKey)), Organization: "Acme", Environment: "Test"},
 	}
 	cfg := hub.Config{Auth: bus.NewPolicy(o, bus.PolicyOptions{})}
@@ -164,8 +164,8 @@ func (o *Orchestrator) TokenKey(_ context.Context, id string) (ed25519.PublicKey
 	return o.Token.PrivateKey().Public().(ed25519.PublicKey), nil
 }
 
-// RefuseEnrolments makes later enrolments fail for this reason; "" accepts them again.
-func (o *Orchestrator) RefuseEnrolments(reason string) {
+// RefuseEnrollments makes later enrollments fail for this reason; "" accepts them again.
+func (o *Orchestrator) RefuseEnrollments(reason string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.refuse = reason
@@ -207,7 +207,7 @@ func (o *Orchestrator) serveConnection(ctx context.Context, s *bus.Session, read
 		}
 	}
 	queues := map[string]func(context.Context, *bus.Session, bus.Delivery) error{
-		bus.QueueEnrolments: o.onEnrol, bus.QueueReplies: o.onMessage, bus.QueuePresence: o.onMessage,
+		bus.QueueEnrollments: o.onEnroll, bus.QueueReplies: o.onMessage, bus.QueuePresence: o.onMessage,
 	}
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -236,16 +236,16 @@ func (o *Orchestrator) serveConnection(ctx context.Context, s *bus.Session, read
 	return ctx.Err()
 }
 
-func (o *Orchestrator) onEnrol(ctx context.Context, s *bus.Session, d bus.Delivery) error {
-	e, err := wire.OpenEnrol(d.Body, o.Token.PrivateKey().Public().(ed25519.PublicKey))
+func (o *Orchestrator) onEnroll(ctx context.Context, s *bus.Session, d bus.Delivery) error {
+	e, err := wire.OpenEnroll(d.Body, o.Token.PrivateKey().Public().(ed25519.PublicKey))
 	if err != nil {
-		return fmt.Errorf("enrolment: %w", err)
+		return fmt.Errorf("enrollment: %w", err)
 	}
 	keys := KeysFor(o.key, e.Key, e.SealingKey)
 	o.mu.Lock()
 	refuse := o.refuse
-	mayEnrol := e.Again && refuse == "" && o.agents[e.Agent].Key == nil
-	if mayEnrol {
+	mayEnroll := e.Again && refuse == "" && o.agents[e.Agent].Key == nil
+	if mayEnroll {
 		refuse = "this agent was deleted"
 	}
 	if refuse == "" {
@@ -254,7 +254,7 @@ func (o *Orchestrator) onEnrol(ctx context.Context, s *bus.Session, d bus.Delive
 	o.mu.Unlock()
 	var answer []byte
 	if refuse != "" {
-		answer, err = keys.Seal(wire.KindRefusal, wire.Refusal{Agent: e.Agent, Reason: refuse, Deleted: mayEnrol})
+		answer, err = keys.Seal(wire.KindRefusal, wire.Refusal{Agent: e.Agent, Reason: refuse, Deleted: mayEnroll})
 	} else {
 		if err := bus.DeclareAgentQueue(ctx, s, e.Agent); err != nil {
 			return err

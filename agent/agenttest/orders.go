@@ -25,7 +25,7 @@ import (
 func (o *Orchestrator) WaitForAgent() string {
 	o.t.Helper()
 	var id string
-	poll.Until(o.t, "an agent's enrolment", func() bool {
+	poll.Until(o.t, "an agent's enrollment", func() bool {
 		o.mu.Lock()
 		defer o.mu.Unlock()
 		for id = range o.agents {

@@ -229,7 +229,7 @@ func (j *Journal) Accept(o wire.Order, seen Seen) error {
 }
 
 // Cancel records that no further step of an order may start. It does nothing if the order is finished,
-// cancelled or unknown.
+// canceled or unknown.
 func (j *Journal) Cancel(orderID string) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -239,8 +239,8 @@ func (j *Journal) Cancel(orderID string) error {
 	return j.append(record{Kind: kindCancel, Order: orderID}, true)
 }
 
-// Cancelled reports whether an unfinished order was cancelled.
-func (j *Journal) Cancelled(orderID string) bool {
+// Canceled reports whether an unfinished order was canceled.
+func (j *Journal) Canceled(orderID string) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return j.contents.checkOpen(orderID) == nil && j.contents.orders[orderID].body.Cancel

@@ -229,7 +229,7 @@ func TestOpenRejectsDamagedFile(t *testing.T) {
 		bad[at] ^= 0x01
 		check(t, os.WriteFile(path, bad, 0o600))
 		_, err := Open(dir, Options{})
-		if !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), "enrol this machine again") {
+		if !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), "enroll this machine again") {
 			t.Fatalf("byte %d of %d changed: %v", at, len(whole), err)
 		}
 		after, err := os.ReadFile(path)

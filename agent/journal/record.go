@@ -24,7 +24,7 @@ const (
 	kindForget   = "forget"   // a resource is no longer watched
 	kindReceipt  = "receipt"  // messages were confirmed
 	kindLogin    = "login"    // the login counter
-	kindCancel   = "cancel"   // an order was cancelled
+	kindCancel   = "cancel"   // an order was canceled
 	kindState    = "state"    // everything but orders and messages; written by compaction
 )
 
@@ -130,7 +130,7 @@ func replay(data []byte, st *contents) (int, error) {
 				return good, nil
 			}
 			return good, fmt.Errorf("%w: line %d: %w. What the agent has done since is unknown: keep a copy of the file "+
-				"for examination, remove the state directory, and enrol this machine again; the orchestrator then ends the changes that were running", ErrCorrupt, line, err)
+				"for examination, remove the state directory, and enroll this machine again; the orchestrator then ends the changes that were running", ErrCorrupt, line, err)
 		}
 		good += end + 1
 	}

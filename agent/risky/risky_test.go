@@ -148,9 +148,9 @@ func TestUndoReportsEditsThatAreLost(t *testing.T) {
 func TestCancellationEndsTheWait(t *testing.T) {
 	f := newFixture(t)
 	f.must(f.change(0, "/a", true))
-	f.Cancelled = func() bool { return true }
+	f.Canceled = func() bool { return true }
 	f.must(f.End(t.Context(), "", func(context.Context) error { return errors.New("cut off") }))
-	f.expect("old old", CancelledReason)
+	f.expect("old old", CanceledReason)
 }
 
 func TestStepDoesNotBeginWithoutGuard(t *testing.T) {

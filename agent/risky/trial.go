@@ -35,8 +35,8 @@ const (
 	executables = "executables"
 )
 
-// CancelledReason is why a cancelled change is undone.
-const CancelledReason = "the change was cancelled"
+// CanceledReason is why a canceled change is undone.
+const CanceledReason = "the change was canceled"
 
 const rebootReason = "the machine was restarted before the change was confirmed"
 
@@ -60,8 +60,8 @@ type entry struct {
 // concurrent use.
 type Trial struct {
 	Record
-	// Cancelled reports whether the user has cancelled the change. It may be nil.
-	Cancelled func() bool
+	// Canceled reports whether the user has canceled the change. It may be nil.
+	Canceled func() bool
 
 	m      *Machine
 	ledger *ownership.Ledger
@@ -227,8 +227,8 @@ func (t *Trial) End(ctx context.Context, failure string, reach func(context.Cont
 	}
 	if t.Pending() && failure == "" {
 		failure = t.confirm(ctx, reach)
-		if t.cancelled() {
-			failure = CancelledReason
+		if t.canceled() {
+			failure = CanceledReason
 		}
 	}
 	if t.Pending() && ctx.Err() != nil {
@@ -250,7 +250,7 @@ func (t *Trial) End(ctx context.Context, failure string, reach func(context.Cont
 	})
 }
 
-func (t *Trial) cancelled() bool { return t.Cancelled != nil && t.Cancelled() }
+func (t *Trial) canceled() bool { return t.Canceled != nil && t.Canceled() }
 
 // confirm waits for the checks and the bus. It returns why the change must be undone, or "".
 func (t *Trial) confirm(ctx context.Context, reach func(context.Context) error) string {
@@ -268,7 +268,7 @@ func (t *Trial) confirm(ctx context.Context, reach func(context.Context) error) 
 	defer cancel()
 	go func() {
 		for pause(ctx, guardPoll) {
-			if t.cancelled() {
+			if t.canceled() {
 				cancel()
 			}
 		}

@@ -32,7 +32,7 @@ const Command = "session"
 // maxProcesses bounds what a stolen server can start. It is above the limit that nodes enforce, since a process outlives its session briefly.
 const maxProcesses = 32
 
-// ready is what the process prints once it has dialled. Anything else is the reason for its failure.
+// ready is what the process prints once it has dialed. Anything else is the reason for its failure.
 const ready = "ready"
 
 // Launcher starts the processes of sessions. It is safe for concurrent use.
@@ -170,7 +170,7 @@ func readKeys(path string) (keys [][]byte, err error) {
 	return keys, nil
 }
 
-// spawn starts the process in a scope of its own, and returns once it has dialled. Call wait in any case.
+// spawn starts the process in a scope of its own, and returns once it has dialed. Call wait in any case.
 func (l *Launcher) spawn(ctx context.Context, input launch) (wait func(), err error) {
 	wait = func() {}
 	self, err := os.Executable()
@@ -219,7 +219,7 @@ func proxyEnvironment() []string {
 	return env
 }
 
-// Main is the process of a session. It reads what the Launcher sends, reports on out whether it has dialled, and serves until the end.
+// Main is the process of a session. It reads what the Launcher sends, reports on out whether it has dialed, and serves until the end.
 func Main(ctx context.Context, in io.Reader, out io.WriteCloser) error {
 	var input launch
 	if err := json.NewDecoder(in).Decode(&input); err != nil {

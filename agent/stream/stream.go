@@ -27,7 +27,7 @@ type Call struct {
 	Proxy   string             `json:"proxy,omitempty"` // as in bus.Config
 }
 
-// Handler serves the streams of one purpose. It returns once the stream is dialled, and ctx ends then. Its error is the response to
+// Handler serves the streams of one purpose. It returns once the stream is dialed, and ctx ends then. Its error is the response to
 // the request.
 type Handler func(ctx context.Context, call Call) error
 
@@ -37,7 +37,7 @@ type Refusal struct{ Code, Text string }
 // Error returns the text.
 func (r *Refusal) Error() string { return r.Text }
 
-// Dial connects to the first node that responds, and returns the stream. It takes at most 10 seconds; ctx limits only the dialling.
+// Dial connects to the first node that responds, and returns the stream. It takes at most 10 seconds; ctx limits only the dialing.
 func Dial(ctx context.Context, call Call) (*framed.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()

@@ -68,7 +68,7 @@ func markedReasons(root fs.FS) (reasons []string) {
 	return reasons
 }
 
-// kernelNumber matches the release of a kernel without its flavour.
+// kernelNumber matches the release of a kernel without its flavor.
 var kernelNumber = regexp.MustCompile(`^\d+([.-]\d+)*`)
 
 // rebootReasons returns why a machine with some stale services needs a reboot.

@@ -293,8 +293,8 @@ func TestRightPasswordsAtOnceAreAllAccepted(t *testing.T) {
 	})
 }
 
-// TestCancelledAttemptIsNoFailure checks that attempts without a result leave nothing behind.
-func TestCancelledAttemptIsNoFailure(t *testing.T) {
+// TestCanceledAttemptIsNoFailure checks that attempts without a result leave nothing behind.
+func TestCanceledAttemptIsNoFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := auth.NewGuard()
 		for range 100 {

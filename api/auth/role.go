@@ -37,7 +37,7 @@ const (
 	Design                   // change applications, distributions and platforms: Architect
 	Operate                  // change environments, hosts and settings, run live actions: Auditor
 	ReadSecret               // see values of secret settings: User
-	Manage                   // groups, application keys, enrolment, the organization itself: Admin
+	Manage                   // groups, application keys, enrollment, the organization itself: Admin
 )
 
 // May reports whether the role allows the action.

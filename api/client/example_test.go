@@ -24,7 +24,7 @@ import (
 // installation starts the real API with a store in memory.
 func installation() (url string, stop func()) {
 	db := statetest.New(fatal{}, orchestrate.Tables()...)
-	a, err := api.New(api.Config{Store: db, Log: slog.New(slog.DiscardHandler), EnrolToken: noAgents})
+	a, err := api.New(api.Config{Store: db, Log: slog.New(slog.DiscardHandler), EnrollToken: noAgents})
 	if err == nil {
 		hash := auth.HashPassword("the-password")
 		err = db.Update(context.Background(), func(tx *state.Tx) error {
@@ -45,7 +45,7 @@ func noAgents(tx *state.Tx, _, envID string, uses int, expires time.Time) (strin
 		return "", "", err
 	}
 	id := rand.Text()
-	_, err = orchestrate.CreateEnrolToken(tx, envID, id, public, uses, expires, tx.Actor())
+	_, err = orchestrate.CreateEnrollToken(tx, envID, id, public, uses, expires, tx.Actor())
 	return id, id, err
 }
 

@@ -3139,25 +3139,25 @@ func (c *Client) DeleteUserSessions(ctx context.Context, name string, opts ...Op
 	return c.request("users.sessions.delete", "", opts, name).run(ctx)
 }
 
-// ListEnrolTokens returns the enrolment tokens of an environment, without their secrets.
+// ListEnrollTokens returns the enrollment tokens of an environment, without their secrets.
 //
-//	GET /organizations/{org}/environments/{env}/enroltokens
-func (c *Client) ListEnrolTokens(ctx context.Context, org string, env string, opts ...Option) ([]spec.EnrolToken, error) {
-	return items[spec.EnrolToken](ctx, c.request("enroltokens.list", "", opts, org, env))
+//	GET /organizations/{org}/environments/{env}/enrolltokens
+func (c *Client) ListEnrollTokens(ctx context.Context, org string, env string, opts ...Option) ([]spec.EnrollToken, error) {
+	return items[spec.EnrollToken](ctx, c.request("enrolltokens.list", "", opts, org, env))
 }
 
-// CreateEnrolToken creates an enrolment token. Only this response has its secret.
+// CreateEnrollToken creates an enrollment token. Only this response has its secret.
 //
-//	POST /organizations/{org}/environments/{env}/enroltokens
-func (c *Client) CreateEnrolToken(ctx context.Context, org string, env string, body spec.EnrolTokenRequest, opts ...Option) (spec.EnrolToken, error) {
-	return result[spec.EnrolToken](ctx, c.request("enroltokens.create", "", opts, org, env).json(body))
+//	POST /organizations/{org}/environments/{env}/enrolltokens
+func (c *Client) CreateEnrollToken(ctx context.Context, org string, env string, body spec.EnrollTokenRequest, opts ...Option) (spec.EnrollToken, error) {
+	return result[spec.EnrollToken](ctx, c.request("enrolltokens.create", "", opts, org, env).json(body))
 }
 
-// DeleteEnrolToken revokes an enrolment token.
+// DeleteEnrollToken revokes an enrollment token.
 //
-//	DELETE /organizations/{org}/environments/{env}/enroltokens/{id}
-func (c *Client) DeleteEnrolToken(ctx context.Context, org string, env string, id string, opts ...Option) error {
-	return c.request("enroltokens.delete", "", opts, org, env, id).run(ctx)
+//	DELETE /organizations/{org}/environments/{env}/enrolltokens/{id}
+func (c *Client) DeleteEnrollToken(ctx context.Context, org string, env string, id string, opts ...Option) error {
+	return c.request("enrolltokens.delete", "", opts, org, env, id).run(ctx)
 }
 
 // GetDiscovery returns whether machines without a token may ask to join an environment, and the line that installs them.
@@ -3209,18 +3209,18 @@ func (c *Client) UpgradeAgent(ctx context.Context, org string, env string, host 
 	return result[model.ChangeView](ctx, c.request("host.machine.upgrade_agent", "", opts, org, env, host))
 }
 
-// ReenrolMachine revokes the keys of a machine's agent, and returns a token with which it enrols again. Only this response has the secret.
+// ReenrollMachine revokes the keys of a machine's agent, and returns a token with which it enrolls again. Only this response has the secret.
 //
-//	PUT /organizations/{org}/environments/{env}/hosts/{host}/machine/_reenrol
-func (c *Client) ReenrolMachine(ctx context.Context, org string, env string, host string, opts ...Option) (spec.EnrolToken, error) {
-	return result[spec.EnrolToken](ctx, c.request("host.machine.reenrol", "", opts, org, env, host))
+//	PUT /organizations/{org}/environments/{env}/hosts/{host}/machine/_reenroll
+func (c *Client) ReenrollMachine(ctx context.Context, org string, env string, host string, opts ...Option) (spec.EnrollToken, error) {
+	return result[spec.EnrollToken](ctx, c.request("host.machine.reenroll", "", opts, org, env, host))
 }
 
 // SeparateMachine revokes keys that two machines share, and returns a token for the one that keeps the host. Only this response has the secret.
 //
 //	PUT /organizations/{org}/environments/{env}/hosts/{host}/machine/_separate
-func (c *Client) SeparateMachine(ctx context.Context, org string, env string, host string, opts ...Option) (spec.EnrolToken, error) {
-	return result[spec.EnrolToken](ctx, c.request("host.machine.separate", "", opts, org, env, host))
+func (c *Client) SeparateMachine(ctx context.Context, org string, env string, host string, opts ...Option) (spec.EnrollToken, error) {
+	return result[spec.EnrollToken](ctx, c.request("host.machine.separate", "", opts, org, env, host))
 }
 
 // GetSyncStatus returns whether the machine of a host matches its description, for each resource that does not.
@@ -3237,11 +3237,11 @@ func (c *Client) DiffMachineFile(ctx context.Context, org string, env string, ho
 	return result[spec.FileDiff](ctx, c.request("host.applications.files.diff.show", "", opts, org, env, host, app, file))
 }
 
-// GetMachineToken returns the enrolment token of a machine that is being provisioned, until it is used.
+// GetMachineToken returns the enrollment token of a machine that is being provisioned, until it is used.
 //
 //	POST /organizations/{org}/environments/{env}/hosts/{host}/machine/token
-func (c *Client) GetMachineToken(ctx context.Context, org string, env string, host string, opts ...Option) (spec.EnrolToken, error) {
-	return result[spec.EnrolToken](ctx, c.request("host.machine.token", "", opts, org, env, host))
+func (c *Client) GetMachineToken(ctx context.Context, org string, env string, host string, opts ...Option) (spec.EnrollToken, error) {
+	return result[spec.EnrollToken](ctx, c.request("host.machine.token", "", opts, org, env, host))
 }
 
 // RebootMachine reboots a machine through its platform. The work ends when its agent is back.

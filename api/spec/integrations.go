@@ -12,7 +12,7 @@ const DefaultTargetPort = 9100
 // PrometheusTarget is a host in the format of Prometheus's http_sd and file_sd.
 type PrometheusTarget struct {
 	Targets []string          `json:"targets"` // its address with the port
-	Labels  map[string]string `json:"labels"`  // host, environment, and those for relabelling, which begin with __meta_muster_
+	Labels  map[string]string `json:"labels"`  // host, environment, and those for relabeling, which begin with __meta_muster_
 }
 
 // AnsibleInventory is what an inventory script prints for --list: groups by name, and the entry _meta.

@@ -162,10 +162,10 @@ type Run struct {
 	By       string    `json:"by"`          // who started it
 	Created  time.Time `json:"created"`
 	Expires  time.Time `json:"expires"`
-	State    string    `json:"state" enum:"open,done,cancelled,expired,superseded"` // open, done, cancelled, expired or superseded
-	Hosts    int       `json:"hosts"`                                               // number of hosts that were asked
-	Answered int       `json:"answered"`                                            // number of hosts that have reported
-	Failed   int       `json:"failed"`                                              // number of hosts on which the command failed
+	State    string    `json:"state" enum:"open,done,canceled,expired,superseded"` // open, done, canceled, expired or superseded
+	Hosts    int       `json:"hosts"`                                              // number of hosts that were asked
+	Answered int       `json:"answered"`                                           // number of hosts that have reported
+	Failed   int       `json:"failed"`                                             // number of hosts on which the command failed
 	// WithoutAgent counts the selected hosts that were left out. Only the response to the creation has it.
 	WithoutAgent int `json:"withoutAgent,omitempty"`
 }

@@ -25,7 +25,7 @@ func TestOpenAPIIsInSync(t *testing.T) {
 	checkGenerated(t, "../../docs/reference/openapi.json", string(openAPI(t)))
 }
 
-// The document is one of OpenAPI 3.1, by the judgement of another.
+// The document is one of OpenAPI 3.1, by the judgment of another.
 func TestOpenAPIIsValid(t *testing.T) {
 	doc, err := openapi3.NewLoader().LoadFromData(openAPI(t))
 	if err != nil {

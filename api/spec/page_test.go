@@ -16,7 +16,7 @@ func TestPlacesDiffer(t *testing.T) {
 		"compliance":    {model.ComplianceError{Name: "x", Application: "a", Type: "s"}, model.ComplianceError{Name: "x", Application: "a", Type: "t"}},
 		"invitations":   {model.Invitation{Username: "u", UUID: "1"}, model.Invitation{Username: "u", UUID: "2"}},
 		"join tokens":   {spec.JoinToken{ID: "1"}, spec.JoinToken{ID: "2"}},
-		"enrol tokens":  {spec.EnrolToken{ID: "1"}, spec.EnrolToken{ID: "2"}},
+		"enroll tokens": {spec.EnrollToken{ID: "1"}, spec.EnrollToken{ID: "2"}},
 		"changes":       {model.Change{OrderNum: 9}, model.Change{OrderNum: 10}},
 		"users":         {model.User{Username: "a"}, model.User{Username: "b"}},
 		"pointers also": {&model.Host{Name: "a"}, &model.Host{Name: "b"}},

@@ -7,11 +7,11 @@ func rollouts() []Section {
 	return []Section{{Own, "Rollouts and actions on selections", []Row{
 		{Name: "rollouts.list", Method: GET, Path: "{O}/rollouts/", Status: 200, Response: listOf[model.Rollout](),
 			Query: pageParams(periodParams(
-				param[string]("state", "Only rollouts in this state.", "open", "running", "paused", "stopped", "succeeded", "failed", "cancelled", "reverted", "replaced"),
+				param[string]("state", "Only rollouts in this state.", "open", "running", "paused", "stopped", "succeeded", "failed", "canceled", "reverted", "replaced"),
 				param[string]("actor", "Only rollouts of this user or key."))...),
 			Func: "ListRollouts", Doc: "returns the writes that changed hosts, the newest first."},
 		{Name: "rollouts.hosts.list", Method: GET, Path: "{O}/rollouts/{rollout}/hosts/", Status: 200, Response: listOf[model.RolloutHost](),
-			Query: []Param{param[string]("state", "Only hosts in this state.", "pending", "running", "succeeded", "failed", "cancelled", "skipped")},
+			Query: []Param{param[string]("state", "Only hosts in this state.", "pending", "running", "succeeded", "failed", "canceled", "skipped")},
 			Func:  "ListRolloutHosts", Doc: "returns the hosts of a rollout with their states."},
 		{Name: "rollouts.output.show", Method: GET, Path: "{O}/rollouts/{rollout}/output", Status: 200, Response: jsonOf[model.RolloutOutput](),
 			Query: []Param{param[string]("host", "Only this host."), param[int]("after", "Leave out the hosts that had ended at this index of an earlier response.")},

@@ -150,7 +150,7 @@ func TestMatch(t *testing.T) {
 	if _, _, allowed, ok := m.Match("POST", []string{"organizations", "o"}); ok || !slices.Equal(allowed, []string{"DELETE", "GET", "PUT"}) {
 		t.Errorf("POST on an organization: allowed %v", allowed)
 	}
-	if _, _, allowed, ok := m.Match("GET", []string{"organisations"}); ok || len(allowed) > 0 {
+	if _, _, allowed, ok := m.Match("GET", []string{"organizations"}); ok || len(allowed) > 0 {
 		t.Errorf("an unknown path is allowed %v", allowed)
 	}
 }
@@ -160,7 +160,7 @@ func TestStatus(t *testing.T) {
 		"organizations.create": 201, "organizations.show": 200, "organizations.delete": 204, "access.set": 200,
 		"host.instance.forget": 202, "host.instance.start": 202, "host.instance.lock": 200, "applications.unlock": 200,
 		"host.applications.handler.run": 200, "files.content.set": 200, "settings.bulk": 200, "settings.create": 201,
-		"host.instance.set": 201, "enroltokens.create": 201, "cluster.token": 200, "applicationkeys.reset": 200,
+		"host.instance.set": 201, "enrolltokens.create": 201, "cluster.token": 200, "applicationkeys.reset": 200,
 	}
 	for _, r := range spec.Routes() {
 		if s, ok := want[r.Name]; ok && r.Status != s {

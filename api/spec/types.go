@@ -182,9 +182,9 @@ type ConsoleOutput struct {
 	Cursor string `json:"cursor"` // as the parameter after, it selects the output that follows
 }
 
-// EnrolTokenRequest is the body that creates an enrolment token.
-type EnrolTokenRequest struct {
-	Uses         *int              `json:"uses,omitempty"`         // how many agents may enrol with it; default 1; 0 is any number
+// EnrollTokenRequest is the body that creates an enrollment token.
+type EnrollTokenRequest struct {
+	Uses         *int              `json:"uses,omitempty"`         // how many agents may enroll with it; default 1; 0 is any number
 	Expires      string            `json:"expires"`                // from now: "24h" (the default), "30m"
 	Labels       map[string]string `json:"labels,omitempty"`       // of its hosts
 	Applications []string          `json:"applications,omitempty"` // installed on its hosts
@@ -192,12 +192,12 @@ type EnrolTokenRequest struct {
 	TakeOver     bool              `json:"takeOver,omitempty"`     // a machine may become any host without a machine by its name, even one with secrets or other labels
 }
 
-// EnrolToken is an enrolment token. Token, Line and Warnings are only in the response to its creation.
-type EnrolToken struct {
+// EnrollToken is an enrollment token. Token, Line and Warnings are only in the response to its creation.
+type EnrollToken struct {
 	ID           string `json:"id"`
 	Organization string `json:"organization"`
 	Environment  string `json:"environment"`
-	Uses         int    `json:"uses"` // how many agents may enrol with it; 0 is any number
+	Uses         int    `json:"uses"` // how many agents may enroll with it; 0 is any number
 	Used         int    `json:"used"` // how many have enrolled
 	Expires      string `json:"expires"`
 	Token        string `json:"token,omitempty"` // the secret

@@ -109,7 +109,7 @@ func TestVendoredFilesMatchTheirList(t *testing.T) {
 		}
 		for _, p := range entry.Packages {
 			if !strings.Contains(string(b.files["vendor/LICENSES.txt"].content), fmt.Sprintf("%s %s (%s)", p.Name, p.Version, p.License)) {
-				t.Errorf("the licence of %s is missing", p.Name)
+				t.Errorf("the license of %s is missing", p.Name)
 			}
 		}
 	}

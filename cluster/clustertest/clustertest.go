@@ -172,7 +172,7 @@ func (c *Cluster) start(i int) {
 	cfg.Now = func() time.Time { return time.Now().Add(time.Duration(m.clockOffset.Load())) }
 	cfg.Timing.Heartbeat, cfg.Timing.LeaderLease = 400*time.Millisecond, 300*time.Millisecond // for busy machines
 	cfg.Timing.Reconcile = 500 * time.Millisecond
-	cfg.Autopilot.Stabilisation = 100 * time.Millisecond
+	cfg.Autopilot.Stabilization = 100 * time.Millisecond
 	cfg.Timing.BufferBytes, _ = strconv.Atoi(os.Getenv("MUSTER_TEST_BUFFER")) // 0 is the default
 	if testing.Verbose() {
 		cfg.Log = slog.New(slog.NewTextHandler(os.Stderr, nil)).With("test", c.t.Name(), "node", cfg.Name)

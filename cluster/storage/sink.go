@@ -170,7 +170,7 @@ func (k *sink) Cancel() error {
 	}
 	k.closed = true
 	if err := errors.Join(k.file.Close(), os.RemoveAll(k.dir)); err != nil {
-		return fmt.Errorf("removing a cancelled snapshot: %w", err)
+		return fmt.Errorf("removing a canceled snapshot: %w", err)
 	}
 	return nil
 }

@@ -27,7 +27,7 @@ func findCredential(dirs []string, name string) (path, content string) {
 }
 
 // useCredentials takes token and bus from credentials if the flags have none. It adds the bus to the configuration
-// file, because the hypervisor withdraws the credentials after the enrolment.
+// file, because the hypervisor withdraws the credentials after the enrollment.
 func (f *runFlags) useCredentials(dirs []string, config string) error {
 	if path, _ := findCredential(dirs, "muster.token"); path != "" {
 		if _, err := os.Stat(f.tokenFile); err != nil {

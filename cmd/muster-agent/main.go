@@ -22,21 +22,21 @@ const (
 	exitOK      = 0
 	exitFailed  = 1  // the reason is on stderr
 	exitUsage   = 64 // the command line is wrong
-	exitRefused = 1  // the organization refused the enrolment
+	exitRefused = 1  // the organization refused the enrollment
 )
 
 const usage = `muster-agent keeps this machine as your Muster orchestrator describes it.
 
 Usage:
   muster-agent run --bus URL [--bus URL ...] --token-file FILE --state DIR
-      Become a member with an enrolment token, then work until stopped. After the
+      Become a member with an enrollment token, then work until stopped. After the
       first time the token is not needed: the state directory holds the identity.
   muster-agent status [-o table|json]
       Show the identity of this machine, its unfinished orders and unconfirmed messages,
       and the checks of doctor.
   muster-agent doctor [-o table|json]
       Test name, TCP, proxy, TLS, login and permission of the bus in turn, and say what to
-      do. It works before the enrolment and beside a running agent, and fails if a check does.
+      do. It works before the enrollment and beside a running agent, and fails if a check does.
   muster-agent pause [--for 2h] [--reason TEXT]
       Correct no drift for a time, while you work on this machine. It needs no connection.
   muster-agent resume

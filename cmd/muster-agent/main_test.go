@@ -102,7 +102,7 @@ func run(t *testing.T, args ...string) (code int, stdout, stderr string) {
 func TestCommandLine(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "file")
-	if err := os.WriteFile(file, []byte("muster-enrol-1.nonsense"), 0o600); err != nil {
+	if err := os.WriteFile(file, []byte("muster-enroll-1.nonsense"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	state := t.TempDir()
@@ -120,7 +120,7 @@ func TestCommandLine(t *testing.T) {
 		"an unknown flag":           {[]string{"run", "--fast"}, 64, "-fast"},
 		"a stray argument":          {[]string{"run", "now"}, 64, `takes no argument "now"`},
 		"no bus":                    {[]string{"run", "--state", state}, 64, "--bus is missing"},
-		"no token":                  {[]string{"run", "--bus", bus, "--state", state}, 64, "give an enrolment token with --token-file"},
+		"no token":                  {[]string{"run", "--bus", bus, "--state", state}, 64, "give an enrollment token with --token-file"},
 		"no token file":             {[]string{"run", "--bus", bus, "--state", state, "--token-file", file + "x"}, 1, "no such file"},
 		"a bad token":               {[]string{"run", "--bus", bus, "--state", state, "--token-file", file}, 1, "--token-file " + file},
 		"no root":                   {[]string{"run", "--bus", bus, "--state", state, "--root", file}, 1, "is not a directory and cannot be created"},
@@ -144,7 +144,7 @@ func TestCommandLine(t *testing.T) {
 func TestExitStatusWhenRefusedOrInUse(t *testing.T) {
 	t.Parallel()
 	o := agenttest.Start(t)
-	o.RefuseEnrolments("the token was used up on 2026-01-01: ask for a new one")
+	o.RefuseEnrollments("the token was used up on 2026-01-01: ask for a new one")
 	state := t.TempDir()
 	args := []string{"run", "--bus", o.URL, "--token-file", o.TokenFile(), "--state", state}
 	p := start(t, args...)
@@ -152,7 +152,7 @@ func TestExitStatusWhenRefusedOrInUse(t *testing.T) {
 	if code := p.cmd.ProcessState.ExitCode(); code != 1 || !strings.Contains(p.out.String(), "refused: the token was used up on 2026-01-01") {
 		t.Fatalf("status %d", code)
 	}
-	o.RefuseEnrolments("")
+	o.RefuseEnrollments("")
 	p = start(t, args...)
 	o.WaitForAgent()
 	second := start(t, args...)

@@ -84,7 +84,7 @@ func parse(fs *flag.FlagSet, args []string, stderr io.Writer) error {
 // defineConnection defines the flags that run, status and doctor share.
 func (f *runFlags) defineConnection(fs *flag.FlagSet) {
 	fs.Var(&f.urls, "bus", "`URL` of the bus: amqps://HOST:5671, or amqp:// without TLS; repeat it for more endpoints, which are tried in random order")
-	fs.StringVar(&f.tokenFile, "token-file", "", "`FILE` with the enrolment token; needed until this machine is enrolled (default: token beside the configuration file)")
+	fs.StringVar(&f.tokenFile, "token-file", "", "`FILE` with the enrollment token; needed until this machine is enrolled (default: token beside the configuration file)")
 	fs.StringVar(&f.discovery.Name, "discover", "", "without a token, ask to join `ORGANIZATION/ENVIRONMENT`, and wait until somebody accepts this machine")
 	fs.StringVar(&f.discovery.Trust, "trust", "", "with --discover: the `FINGERPRINT` that muster environment discovery prints, or first-use to trust the first cluster that responds")
 	f.defineState(fs)
@@ -213,7 +213,7 @@ func newLog(w io.Writer, level slog.Level) *slog.Logger {
 	return slog.New(slog.NewJSONHandler(w, o))
 }
 
-// runAgent enrols the machine if necessary and runs the agent until ctx ends.
+// runAgent enrolls the machine if necessary and runs the agent until ctx ends.
 func runAgent(ctx context.Context, f runFlags, binary *upgrade.Binary, service *sdnotify.Service, log *slog.Logger) error {
 	state, err := agent.OpenState(f.state)
 	if err != nil {
@@ -221,7 +221,7 @@ func runAgent(ctx context.Context, f runFlags, binary *upgrade.Binary, service *
 	}
 	defer state.Close()
 	service.Ready("Connecting to the bus") // an unreachable bus must not delay the boot
-	if err := enrol(ctx, f, state, service, log); err != nil {
+	if err := enroll(ctx, f, state, service, log); err != nil {
 		return err
 	}
 	collections, closeCollections, err := f.collections(state.Dir)
@@ -281,9 +281,9 @@ func runAgent(ctx context.Context, f runFlags, binary *upgrade.Binary, service *
 }
 
 // withToken returns a function that calls use with the present content of the token file, if that is a token.
-func (f *runFlags) withToken(state *agent.State, log *slog.Logger, use func(context.Context, *agent.State, agent.EnrolOptions) error) func(context.Context) error {
+func (f *runFlags) withToken(state *agent.State, log *slog.Logger, use func(context.Context, *agent.State, agent.EnrollOptions) error) func(context.Context) error {
 	return func(ctx context.Context) error {
-		o, err := f.enrolOptions(log)
+		o, err := f.enrollOptions(log)
 		if err != nil {
 			return nil // there need not be a token
 		}
@@ -325,9 +325,9 @@ func serve(ctx context.Context, f runFlags, a *agent.Agent, log *slog.Logger) er
 	return connectErr
 }
 
-// enrolOptions reads the token file and returns how to enrol the machine with it.
-func (f *runFlags) enrolOptions(log *slog.Logger) (agent.EnrolOptions, error) {
-	o := agent.EnrolOptions{Log: log, URLs: f.urls, Proxy: f.proxy, Name: f.name, Facts: agent.Facts(f.root)}
+// enrollOptions reads the token file and returns how to enroll the machine with it.
+func (f *runFlags) enrollOptions(log *slog.Logger) (agent.EnrollOptions, error) {
+	o := agent.EnrollOptions{Log: log, URLs: f.urls, Proxy: f.proxy, Name: f.name, Facts: agent.Facts(f.root)}
 	if o.Name == "" {
 		o.Name = o.Facts["hostname"]
 	}
@@ -338,23 +338,23 @@ func (f *runFlags) enrolOptions(log *slog.Logger) (agent.EnrolOptions, error) {
 	if err != nil {
 		return o, fmt.Errorf("--token-file: %w", err)
 	}
-	if o.Token, err = wire.ParseEnrolToken(string(text)); err != nil {
+	if o.Token, err = wire.ParseEnrollToken(string(text)); err != nil {
 		return o, fmt.Errorf("--token-file %s: %w", f.tokenFile, err)
 	}
 	return o, nil
 }
 
-// discovers reports whether the machine asks to join without a token. tokenErr is the error of enrolOptions.
+// discovers reports whether the machine asks to join without a token. tokenErr is the error of enrollOptions.
 func (f *runFlags) discovers(tokenErr error) bool {
 	return f.discovery.Name != "" && errors.Is(tokenErr, os.ErrNotExist)
 }
 
-// enrol enrols the machine unless it is enrolled.
-func enrol(ctx context.Context, f runFlags, state *agent.State, service *sdnotify.Service, log *slog.Logger) error {
+// enroll enrolls the machine unless it is enrolled.
+func enroll(ctx context.Context, f runFlags, state *agent.State, service *sdnotify.Service, log *slog.Logger) error {
 	if f.tokenFile == "" && f.discovery.Name == "" && state.Identity == nil {
-		return usageError("this machine is not enrolled yet: give an enrolment token with --token-file, or --discover")
+		return usageError("this machine is not enrolled yet: give an enrollment token with --token-file, or --discover")
 	}
-	o, err := f.enrolOptions(log)
+	o, err := f.enrollOptions(log)
 	if err := state.BindToMachine(f.root, o.Token); err != nil {
 		return err
 	}
@@ -377,5 +377,5 @@ func enrol(ctx context.Context, f runFlags, state *agent.State, service *sdnotif
 		return agent.Discover(ctx, state, o, f.discovery)
 	}
 	log.Info("enrolling", "organization", o.Token.Organization, "environment", o.Token.Environment, "name", o.Name)
-	return agent.Enrol(ctx, state, o)
+	return agent.Enroll(ctx, state, o)
 }

@@ -102,7 +102,7 @@ func (f *runFlags) diagnose(ctx context.Context, id *agent.Identity, timeout tim
 		check.Name = "settings"
 		return []bus.Check{check}
 	}
-	o, err := f.enrolOptions(slog.New(slog.DiscardHandler))
+	o, err := f.enrollOptions(slog.New(slog.DiscardHandler))
 	if len(o.URLs) == 0 && id != nil {
 		o.URLs = id.Bus
 	}
@@ -110,7 +110,7 @@ func (f *runFlags) diagnose(ctx context.Context, id *agent.Identity, timeout tim
 		return invalid(errors.New("the address of the bus is missing"), "Give --bus amqps://HOST:5671, or set bus in "+defaultConfig)
 	}
 	if id == nil && err != nil && f.tokenFile != "" && !errors.Is(err, fs.ErrNotExist) {
-		return invalid(err, "Write the whole token of muster enrol-token create --token-only to this file.")
+		return invalid(err, "Write the whole token of muster enroll-token create --token-only to this file.")
 	}
 	if id == nil && f.discovers(err) {
 		var trusted bool
@@ -121,7 +121,7 @@ func (f *runFlags) diagnose(ctx context.Context, id *agent.Identity, timeout tim
 			return invalid(errors.New("no cluster has responded to this agent yet"), "The agent's log says why. For a test of each stage, give --trust a fingerprint.")
 		}
 	}
-	checks, err := agent.Diagnose(ctx, agent.DiagnoseOptions{EnrolOptions: o, State: f.state, Root: f.root, Identity: id, Timeout: timeout, Now: time.Now})
+	checks, err := agent.Diagnose(ctx, agent.DiagnoseOptions{EnrollOptions: o, State: f.state, Root: f.root, Identity: id, Timeout: timeout, Now: time.Now})
 	if err != nil {
 		return invalid(err, "Correct the flags, or "+defaultConfig)
 	}

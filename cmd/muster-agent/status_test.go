@@ -9,7 +9,7 @@ import (
 	"github.com/muster-hq/muster/agent/agenttest"
 )
 
-func TestDoctorBeforeEnrolmentChangesNothing(t *testing.T) {
+func TestDoctorBeforeEnrollmentChangesNothing(t *testing.T) {
 	t.Parallel()
 	o := agenttest.Start(t)
 	state := filepath.Join(t.TempDir(), "state")
@@ -19,7 +19,7 @@ func TestDoctorBeforeEnrolmentChangesNothing(t *testing.T) {
 		code                int
 		text                string
 	}{
-		{ready, "", exitOK, "the token can enrol this machine"},
+		{ready, "", exitOK, "the token can enroll this machine"},
 		{"name: a", "", exitFailed, "Give --bus"},
 		{"bus: " + o.URL, "", exitFailed, "needs a token"},
 		{"token-file: /dev/null\nbus: " + o.URL, "", exitFailed, "Write the whole token"},

@@ -65,7 +65,7 @@ func TestSummariesBeginWithCapitalAndHaveNoPeriod(t *testing.T) {
 // The rule is that of muster help naming-hosts.
 func TestCommandsNameHostsByOneRule(t *testing.T) {
 	t.Parallel()
-	owned := regexp.MustCompile(`^muster (setting|change|group|log|drift mode|rollout retry|rollout output|rollout orchestration|enrol-token|host accept)\b`)
+	owned := regexp.MustCompile(`^muster (setting|change|group|log|drift mode|rollout retry|rollout output|rollout orchestration|enroll-token|host accept)\b`)
 	for _, cmd := range allCommands() {
 		if cmd.HasSubCommands() && cmd.Name() != "audit" {
 			continue

@@ -28,7 +28,7 @@ type devInfo struct {
 		Username     string
 		PasswordFile string `json:"password_file"`
 	}
-	EnrolToken string `json:"enrol_token_file"`
+	EnrollToken string `json:"enroll_token_file"`
 }
 
 // startDev starts `muster dev` and waits until it is ready.
@@ -83,7 +83,7 @@ func TestDevOneNode(t *testing.T) {
 		keys = append(keys, k)
 	}
 	slices.Sort(keys)
-	if got := strings.Join(keys, " "); got != "admin api bus enrol_token_file environment nodes organization web" {
+	if got := strings.Join(keys, " "); got != "admin api bus enroll_token_file environment nodes organization web" {
 		t.Errorf("dev.json has the keys %s", got)
 	}
 	if info.API != "http://"+addr+"/api" || len(info.Nodes) != 1 || info.Nodes[0].API != info.API || info.Nodes[0].Name != "n1" {
@@ -92,7 +92,7 @@ func TestDevOneNode(t *testing.T) {
 	if !strings.HasPrefix(info.Bus, "amqps://127.0.0.1:") || !answers(strings.TrimPrefix(info.Bus, "amqps://")) {
 		t.Errorf("nothing answers at %s", info.Bus)
 	}
-	for _, path := range []string{info.Admin.PasswordFile, info.EnrolToken, filepath.Join(dir, "dev.json")} {
+	for _, path := range []string{info.Admin.PasswordFile, info.EnrollToken, filepath.Join(dir, "dev.json")} {
 		if stat, err := os.Stat(path); err != nil || !filepath.IsAbs(path) || stat.Mode().Perm() != 0o600 {
 			t.Errorf("%s: %v, %v; expected mode 0600", path, stat, err)
 		}
@@ -247,7 +247,7 @@ func TestDevContinuesInterruptedStart(t *testing.T) {
 	if code := p.wait(); code != exitFailed || !strings.Contains(p.stderr.String(), "n3: left the cluster") {
 		t.Errorf("after a node left it ended with %d: %s", code, p.stderr.String())
 	}
-	for _, path := range []string{filepath.Join(dir, "n3"), info.EnrolToken} {
+	for _, path := range []string{filepath.Join(dir, "n3"), info.EnrollToken} {
 		if err := os.RemoveAll(path); err != nil {
 			t.Fatal(err)
 		}
@@ -258,7 +258,7 @@ func TestDevContinuesInterruptedStart(t *testing.T) {
 	if st := n.status(info.Admin.PasswordFile); st.Epoch != epoch {
 		t.Errorf("the epoch was %d, it is %d", epoch, st.Epoch)
 	}
-	if _, err := os.Stat(info.EnrolToken); err != nil {
+	if _, err := os.Stat(info.EnrollToken); err != nil {
 		t.Errorf("the token was not created again: %v", err)
 	}
 }

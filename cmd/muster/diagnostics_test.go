@@ -82,7 +82,7 @@ func plantSecrets(t *testing.T, p *process, pw, marker string) []string {
 	})
 	keys := strings.Fields(mustRead(t, cluster.ClusterKeyPath(filepath.Join(p.data, "cluster"))))
 	return []string{logged[1], mustRead(t, pw), keys[len(keys)-1], p.do(pw, "cluster", "token", "create"),
-		p.do(pw, "enrol-token", "create", "--token-only", "-O", "acme", "-E", "Prod")}
+		p.do(pw, "enroll-token", "create", "--token-only", "-O", "acme", "-E", "Prod")}
 }
 
 func TestBundleAndLogLevelReachAllNodesAndNeedNoLeader(t *testing.T) {

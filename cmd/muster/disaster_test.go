@@ -112,7 +112,7 @@ func (d *disaster) startNodes(secret string) (first *node, lose func()) {
 // startAgent starts an agent that knows only one node, and waits until it is enrolled.
 func (d *disaster) startAgent(name string, n *node) (kill func()) {
 	kill = d.spawn(n, fmt.Sprintf("muster-agent run --bus amqps://%s --token-file token --name %s --state %[2]s/state --root %[2]s/root", n.bus, name))
-	poll.Until(d.t, "the enrolment of "+name, func() bool {
+	poll.Until(d.t, "the enrollment of "+name, func() bool {
 		_, err := os.Stat(filepath.Join(d.dir, name, "state", "identity.json"))
 		return err == nil
 	})
@@ -132,7 +132,7 @@ parameters:
   - {name: Round, key: round, schema: {type: string}, value: before}`)
 	d.run(first, asFormerAdministrator+`muster organization create acme; muster environment create Prod
 		muster application create -f web.yaml; muster file upload conf conf.ftl --application web
-		muster enrol-token create --application web --token-only > token`)
+		muster enroll-token create --application web --token-only > token`)
 }
 
 // have waits until the file of that application has a text on hosts.

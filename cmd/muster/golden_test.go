@@ -336,7 +336,7 @@ func TestPublishedClient(t *testing.T) {
 	}
 	info, password := devProcess(t)
 	c := newComodit(t, dir, info.API, password)
-	c.machines = filepath.Join(filepath.Dir(info.EnrolToken), "machines")
+	c.machines = filepath.Join(filepath.Dir(info.EnrollToken), "machines")
 	for _, s := range goldenSections() {
 		at := time.Now()
 		c.play(s.commands)

@@ -38,28 +38,28 @@ func TestNewTokenReplacesPinnedCA(t *testing.T) {
 		return ""
 	}
 	build()
-	d.write("token", do("enrol-token", "create", "--token-only"))
+	d.write("token", do("enroll-token", "create", "--token-only"))
 	kill := d.startAgent("web1", n)
 	first, pinned := id(), mustRead(t, filepath.Join(state, "ca.pem"))
 	kill()
 
-	wrong, err := wire.ParseEnrolToken(do("enrol-token", "create", "--take-over", "--token-only"))
+	wrong, err := wire.ParseEnrollToken(do("enroll-token", "create", "--take-over", "--token-only"))
 	must(t, err)
 	wrong.CA = strings.Repeat("0", 64)
 	s, err := agent.OpenState(state)
 	must(t, err)
-	err = agent.FollowToken(t.Context(), s, agent.EnrolOptions{Log: slog.New(slog.DiscardHandler), URLs: []string{"amqps://" + n.bus}, Token: wrong})
+	err = agent.FollowToken(t.Context(), s, agent.EnrollOptions{Log: slog.New(slog.DiscardHandler), URLs: []string{"amqps://" + n.bus}, Token: wrong})
 	if must(t, s.Close()); err != nil || mustRead(t, filepath.Join(state, "ca.pem")) != pinned {
 		t.Fatalf("a token whose CA the bus does not have changed the pin: %v", err)
 	}
-	if list := do("enrol-token", "list", "-o", "json"); strings.Count(list, `"takeOver": true`) != 1 {
+	if list := do("enroll-token", "list", "-o", "json"); strings.Count(list, `"takeOver": true`) != 1 {
 		t.Errorf("the tokens are %s", list)
 	}
 
 	other := httptest.NewTLSServer(nil)
 	other.Close()
 	d.write("web1/state/ca.pem", string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: other.Certificate().Raw})))
-	d.write("token", do("enrol-token", "create", "--token-only"))
+	d.write("token", do("enroll-token", "create", "--token-only"))
 	d.startAgent("web1", n)
 	poll.Until(t, "the CA of the new token", func() bool { return mustRead(t, filepath.Join(state, "ca.pem")) == pinned })
 	if id() != first {
@@ -70,9 +70,9 @@ func TestNewTokenReplacesPinnedCA(t *testing.T) {
 	must(t, os.RemoveAll(n.data))
 	build()
 	do("host", "create", "db")
-	d.write("token", do("enrol-token", "create", "--host", "db", "--token-only")) // while the agent runs
-	poll.Until(t, "a new enrolment", func() bool { return id() != first && id() != "" })
-	if list := do("enrol-token", "list", "-o", "json"); !strings.Contains(list, `"host": "db"`) || !strings.Contains(list, `"used": 1`) {
+	d.write("token", do("enroll-token", "create", "--host", "db", "--token-only")) // while the agent runs
+	poll.Until(t, "a new enrollment", func() bool { return id() != first && id() != "" })
+	if list := do("enroll-token", "list", "-o", "json"); !strings.Contains(list, `"host": "db"`) || !strings.Contains(list, `"used": 1`) {
 		t.Errorf("the tokens are %s", list)
 	}
 }

@@ -59,7 +59,7 @@ files: [{name: conf, path: /conf, template: {name: conf}}]
 parameters: [{name: Round, key: round, schema: {type: string}, value: before}]`)
 	admin(`muster organization create acme; muster environment create Prod; muster environment create Writes
 		muster application create -f web.yaml; muster file upload conf conf.ftl --application web
-		muster enrol-token create --application web --token-only > token`)
+		muster enroll-token create --application web --token-only > token`)
 	read := func(host, file string) string {
 		text, _ := os.ReadFile(filepath.Join(d.dir, host, file))
 		return string(text)

@@ -171,7 +171,7 @@ func nodeOn(t *testing.T, p []string, name string, more ...string) *node {
 	t.Helper()
 	n := &node{t: t, name: name, data: filepath.Join(t.TempDir(), name), http: p[0], cluster: p[1], bus: p[3]}
 	n.args = append([]string{"server", "--name", name, "--data", n.data, "--http", p[0], "--cluster", p[1], "--gossip", p[2],
-		"--bus-listen", p[3], "--advertise", loopback, "--log-level", "info", "--drain", "0s", "--autopilot-stabilisation", "100ms"}, more...)
+		"--bus-listen", p[3], "--advertise", loopback, "--log-level", "info", "--drain", "0s", "--autopilot-stabilization", "100ms"}, more...)
 	return n
 }
 

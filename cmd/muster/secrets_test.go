@@ -80,7 +80,7 @@ func TestSecretsAreNotStoredInPlainText(t *testing.T) {
 	call("notifications.create", "", org, map[string]any{"name": "n", "channel": "slack", "value": `{"url": "https://example.org/` + marker + `"}`}, "")
 	call("applications.gits.create", "", app, map[string]any{"name": "g", "endpoint": "https://git.example.org/x.git", "username": "u", "token": marker, "authenticationMethod": "HTTPS"}, "")
 	call("applicationkeys.create", "", org, map[string]any{"name": "k", "method": "TOKEN", "group": "admin"}, "token")
-	call("enroltokens.create", "", env, map[string]any{}, "token")
+	call("enrolltokens.create", "", env, map[string]any{}, "token")
 	call("users.create", "", nil, map[string]any{"username": "eve", "password": marker + "eve", "email": "eve@example.org"}, "")
 	call("settings.delete", "host", map[string]string{"org": "acme", "env": "prod", "host": "h1", "key": "b"}, nil, "")
 	if out := n.do(pw, "organization", "list", "-o", "json"); !strings.Contains(out, "acme") {

@@ -104,7 +104,7 @@ func testTopicPermissions(t *testing.T, b *broker) {
 		{bus.ExchangeAgents, "agent.*.reply", false},
 		{bus.ExchangeAgents, "", false},
 		{bus.ExchangeOrders, a.id, false},
-		{bus.ExchangeEnrol, bus.KeyEnrol, false},
+		{bus.ExchangeEnroll, bus.KeyEnroll, false},
 		{bus.ExchangeBroadcast, "agent.1.reply", false},
 		{"", bus.AgentQueue(a.id), false},
 		{"amq.topic", "agent.1.reply", false},
@@ -121,7 +121,7 @@ func testTopicPermissions(t *testing.T, b *broker) {
 	must(t, s.Err())
 }
 
-func testEnrolPermissions(t *testing.T, b *broker) {
+func testEnrollPermissions(t *testing.T, b *broker) {
 	o := b.orchestrator(t)
 	token := b.newToken(t, "tok2")
 	must(t, bus.DeclareAgentQueue(t.Context(), o, "enrolling1"))
@@ -137,14 +137,14 @@ func testEnrolPermissions(t *testing.T, b *broker) {
 		do      func(ch *amqp.Channel) error
 		allowed bool
 	}{
-		{"own reply queue", declare("enrol.tok2.abc"), true},
-		{"a queue without an agent", declare("enrol.tok2"), false},
-		{"a queue of another token", declare("enrol.tok20.abc"), false},
-		{"a queue with more words", declare("enrol.tok2.abc.d"), false},
+		{"own reply queue", declare("enroll.tok2.abc"), true},
+		{"a queue without an agent", declare("enroll.tok2"), false},
+		{"a queue of another token", declare("enroll.tok20.abc"), false},
+		{"a queue with more words", declare("enroll.tok2.abc.d"), false},
 		{"an agent's queue", declare("agent.tok2"), false},
 		{"consume an agent's queue", func(ch *amqp.Channel) error { return consumeRaw(ch, "agent.enrolling1") }, false},
 		{"bind own queue", func(ch *amqp.Channel) error {
-			return ch.QueueBind("enrol.tok2.abc", "enrolling1", bus.ExchangeOrders, false, nil)
+			return ch.QueueBind("enroll.tok2.abc", "enrolling1", bus.ExchangeOrders, false, nil)
 		}, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -195,7 +195,7 @@ func testLogin(t *testing.T, b *broker) {
 		{"another agent's login", a.user, sign("agent.login2", 20, now, a)},
 		{"another key", a.user, sign(a.user, 20, now, token)},
 		{"an unknown agent", "agent.nobody", sign("agent.nobody", 20, now, a)},
-		{"an agent's id as token", "enrol.login1", sign("enrol.login1", 20, now, a)},
+		{"an agent's id as token", "enroll.login1", sign("enroll.login1", 20, now, a)},
 		{"a plain password", a.user, "secret"},
 		{"no password", a.user, ""},
 		{"the orchestrator", bus.UserOrchestrator, sign(bus.UserOrchestrator, 20, now, a)},

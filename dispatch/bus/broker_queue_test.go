@@ -331,12 +331,12 @@ func testGetPurgeDelete(t *testing.T, b *broker) {
 	other = rawChannel(t, b.raw(t, nil))
 	_, err = other.QueueDelete(q, true, false, false)
 	wantCode(t, err, 406) // in use
-	cancelled := ch.NotifyCancel(make(chan string, 1))
+	canceled := ch.NotifyCancel(make(chan string, 1))
 	other = rawChannel(t, b.raw(t, nil))
 	_, err = other.QueueDelete(q, false, false, false)
 	must(t, err)
-	if tag := receive(t, cancelled); tag != "watcher" {
-		t.Errorf("cancelled %q", tag)
+	if tag := receive(t, canceled); tag != "watcher" {
+		t.Errorf("canceled %q", tag)
 	}
 }
 

@@ -91,7 +91,7 @@ func (b *broker) newToken(t testing.TB, id string) *agent {
 	b.keys.mu.Lock()
 	b.keys.tokens[id] = pub
 	b.keys.mu.Unlock()
-	return &agent{id: id, user: bus.EnrolUser(id), key: key}
+	return &agent{id: id, user: bus.EnrollUser(id), key: key}
 }
 
 func (a *agent) login(context.Context) (string, string, error) {
@@ -204,8 +204,8 @@ func suite(t *testing.T, b *broker) {
 		name string
 		run  func(*testing.T, *broker)
 	}{
-		{"Orders", testOrders}, {"Talk", testAgentMessages}, {"Enrolment", testEnrolment}, {"Permissions", testPermissions},
-		{"TopicPermissions", testTopicPermissions}, {"NewcomerPermissions", testEnrolPermissions},
+		{"Orders", testOrders}, {"Talk", testAgentMessages}, {"Enrollment", testEnrollment}, {"Permissions", testPermissions},
+		{"TopicPermissions", testTopicPermissions}, {"NewcomerPermissions", testEnrollPermissions},
 		{"Login", testLogin}, {"ForgedUser", testForgedUser}, {"Returned", testReturned}, {"Requeue", testRequeue},
 		{"Prefetch", testPrefetch}, {"Declaring", testDeclaring}, {"Bounds", testBounds}, {"Exclusive", testExclusive},
 		{"Topics", testTopics}, {"GetPurgeDelete", testGetPurgeDelete}, {"Large", testLarge}, {"Concurrent", testConcurrent},
@@ -335,18 +335,18 @@ func testAgentMessages(t *testing.T, b *broker) {
 	wantNothing(t, replies)
 }
 
-func testEnrolment(t *testing.T, b *broker) {
+func testEnrollment(t *testing.T, b *broker) {
 	o, token := b.orchestrator(t), b.newToken(t, "tok1")
-	enrolments, err := o.Consume(t.Context(), bus.QueueEnrolments, 1)
+	enrollments, err := o.Consume(t.Context(), bus.QueueEnrollments, 1)
 	must(t, err)
 	first, second := b.dial(t, token), b.dial(t, token) // many machines may hold one token
 	for i, s := range []*bus.Session{first, second} {
-		queue, err := bus.DeclareEnrolReplyQueue(t.Context(), s, token.id, fmt.Sprintf("a%d", i))
+		queue, err := bus.DeclareEnrollReplyQueue(t.Context(), s, token.id, fmt.Sprintf("a%d", i))
 		must(t, err)
 		answers, err := s.Consume(t.Context(), queue, 1)
 		must(t, err)
-		must(t, s.Publish(t.Context(), bus.ExchangeEnrol, bus.KeyEnrol, true, []byte(queue)))
-		d := receive(t, enrolments)
+		must(t, s.Publish(t.Context(), bus.ExchangeEnroll, bus.KeyEnroll, true, []byte(queue)))
+		d := receive(t, enrollments)
 		must(t, o.Publish(t.Context(), "", string(d.Body), true, []byte("welcome")))
 		must(t, d.Ack())
 		answer := receive(t, answers)
@@ -357,7 +357,7 @@ func testEnrolment(t *testing.T, b *broker) {
 	}
 	must(t, first.Close())
 	poll.Until(t, "the reply queue is deleted with its connection", func() bool {
-		return errors.Is(o.Publish(t.Context(), "", bus.EnrolReplyQueue(token.id, "a0"), true, nil), bus.ErrReturned)
+		return errors.Is(o.Publish(t.Context(), "", bus.EnrollReplyQueue(token.id, "a0"), true, nil), bus.ErrReturned)
 	})
 }
 

@@ -198,7 +198,7 @@ func (c *Conn) Run(ctx context.Context, session func(ctx context.Context, s *Ses
 		wait := pause.next()
 		log := c.log
 		if IsRefused(err) {
-			log = log.With("hint", "the broker does not know this agent or token (yet), or this machine's clock is wrong by hours; if its host was forgotten, give the agent a new enrolment token")
+			log = log.With("hint", "the broker does not know this agent or token (yet), or this machine's clock is wrong by hours; if its host was forgotten, give the agent a new enrollment token")
 			if c.cfg.Refused != nil {
 				if err := c.cfg.Refused(ctx); err != nil {
 					return err

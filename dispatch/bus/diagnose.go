@@ -163,7 +163,7 @@ func (p *probe) secure(ctx context.Context) Check {
 		return Failed(err, p.Unknown) // the credentials also name the CA
 	case err != nil:
 		return Failed(err, "Check that this is the bus of the cluster that made the token, and that no proxy or load balancer replaces its certificate. "+
-			"If the bus has a new CA, give the agent a new enrolment token.")
+			"If the bus has a new CA, give the agent a new enrollment token.")
 	}
 	p.conn = conn
 	return Passed("the certificate is trusted")

@@ -97,7 +97,7 @@ func TestNextRunBeginsWithTheEndpointThatWorked(t *testing.T) {
 		must(t, c.Run(t.Context(), func(context.Context, *bus.Session) error { return nil }))
 	}
 	if deadDials != 1 {
-		t.Errorf("the dead endpoint was dialled %d times", deadDials)
+		t.Errorf("the dead endpoint was dialed %d times", deadDials)
 	}
 }
 

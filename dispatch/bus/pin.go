@@ -23,7 +23,7 @@ type Pin struct {
 }
 
 // Config returns TLS settings that require a chain to the pinned CA and a certificate for the bus's fixed name,
-// whatever address was dialled.
+// whatever address was dialed.
 func (p *Pin) Config() *tls.Config {
 	return &tls.Config{
 		MinVersion:         tls.VersionTLS13,

@@ -19,7 +19,7 @@ type Role string
 const (
 	RoleOrchestrator Role = "orchestrator" // may do everything
 	RoleAgent        Role = "agent"
-	RoleEnrolling    Role = "enrolling" // logged in with an enrolment token
+	RoleEnrolling    Role = "enrolling" // logged in with an enrollment token
 )
 
 // Identity is an AMQP user. ID is the id of the agent or the token.
@@ -123,7 +123,7 @@ func ParseUser(user string) (id Identity, ok bool) {
 	if rest, found := strings.CutPrefix(user, agentPrefix); found && validID(rest) {
 		return Identity{User: user, Role: RoleAgent, ID: rest}, true
 	}
-	if rest, found := strings.CutPrefix(user, enrolPrefix); found && validID(rest) {
+	if rest, found := strings.CutPrefix(user, enrollPrefix); found && validID(rest) {
 		return Identity{User: user, Role: RoleEnrolling, ID: rest}, true
 	}
 	return Identity{}, false
@@ -132,7 +132,7 @@ func ParseUser(user string) (id Identity, ok bool) {
 // Authenticate checks a login whose password was made by wire.SignLogin. The orchestrator does not log in
 // this way. Errors wrap ErrLogin, or are those of Keys; both mean that the login is refused.
 //
-// Counters are checked for agents only: many machines may use one enrolment token at once, and a replayed
+// Counters are checked for agents only: many machines may use one enrollment token at once, and a replayed
 // login gives access only to answers that are useless to others.
 func (p *Policy) Authenticate(ctx context.Context, user, password string) (Identity, error) {
 	return p.authenticate(ctx, user, password, false)
@@ -224,10 +224,10 @@ func allowAgent(id string, perm Permission, res Resource, name, routingKey strin
 func allowEnrolling(tokenID string, perm Permission, res Resource, name string) bool {
 	switch res {
 	case ResourceQueue:
-		agentID, ok := strings.CutPrefix(name, enrolPrefix+tokenID+".")
+		agentID, ok := strings.CutPrefix(name, enrollPrefix+tokenID+".")
 		return ok && validID(agentID) && (perm == Configure || perm == Read)
 	case ResourceExchange:
-		return perm == Write && name == ExchangeEnrol
+		return perm == Write && name == ExchangeEnroll
 	default:
 		return false
 	}

@@ -17,8 +17,8 @@ func TestParseUser(t *testing.T) {
 	for user, want := range map[string]bus.Identity{
 		"orchestrator": {User: "orchestrator", Role: bus.RoleOrchestrator},
 		"agent.a1":     {User: "agent.a1", Role: bus.RoleAgent, ID: "a1"},
-		"enrol.t1":     {User: "enrol.t1", Role: bus.RoleEnrolling, ID: "t1"},
-		"agent.":       {}, "agent.a.b": {}, "agent.*": {}, "agent.#": {}, "agent": {}, "": {}, "guest": {}, "Agent.a": {}, "agent.a\x00": {}, "enrol.t 1": {},
+		"enroll.t1":    {User: "enroll.t1", Role: bus.RoleEnrolling, ID: "t1"},
+		"agent.":       {}, "agent.a.b": {}, "agent.*": {}, "agent.#": {}, "agent": {}, "": {}, "guest": {}, "Agent.a": {}, "agent.a\x00": {}, "enroll.t 1": {},
 	} {
 		got, ok := bus.ParseUser(user)
 		if got != want || ok != (want != bus.Identity{}) {
@@ -45,16 +45,16 @@ func TestAllow(t *testing.T) {
 			{bus.Write, bus.ResourceTopic, "muster.agents", "agent.1.fact"},
 			{bus.Write, bus.ResourceTopic, "muster.agents", "agent.1.presence"},
 		},
-		"enrol.1": {
-			{bus.Configure, bus.ResourceQueue, "enrol.1.abc", ""},
-			{bus.Read, bus.ResourceQueue, "enrol.1.abc", ""},
-			{bus.Write, bus.ResourceExchange, "muster.enrol", ""},
+		"enroll.1": {
+			{bus.Configure, bus.ResourceQueue, "enroll.1.abc", ""},
+			{bus.Read, bus.ResourceQueue, "enroll.1.abc", ""},
+			{bus.Write, bus.ResourceExchange, "muster.enroll", ""},
 		},
 	}
-	names := []string{"", "amq.default", "agent.1", "agent.10", "agent.2", "agent.1.x", "agent", "enrol.1", "enrol.1.", "enrol.1.abc",
-		"enrol.10.abc", "enrol.1.abc.d", "muster.agents", "muster.orders", "muster.enrol", "muster.broadcast", "muster.replies", "muster.presence", "muster.enrolments"}
+	names := []string{"", "amq.default", "agent.1", "agent.10", "agent.2", "agent.1.x", "agent", "enroll.1", "enroll.1.", "enroll.1.abc",
+		"enroll.10.abc", "enroll.1.abc.d", "muster.agents", "muster.orders", "muster.enroll", "muster.broadcast", "muster.replies", "muster.presence", "muster.enrollments"}
 	keys := []string{"", "agent.1.reply", "agent.1.alert", "agent.1.fact", "agent.1.presence", "agent.1.other", "agent.1", "agent.10.reply",
-		"agent.2.reply", "agent.1.reply.x", "agent.*.reply", "agent.#", "#", "enrol", "1"}
+		"agent.2.reply", "agent.1.reply.x", "agent.*.reply", "agent.#", "#", "enroll", "1"}
 	for user, granted := range grants {
 		id, _ := bus.ParseUser(user)
 		allowed := make(map[grant]bool)

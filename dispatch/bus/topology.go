@@ -18,15 +18,15 @@ const (
 	ExchangeOrders    = "muster.orders"    // direct; messages to agents by agent id
 	ExchangeBroadcast = "muster.broadcast" // topic; not used yet
 	ExchangeAgents    = "muster.agents"    // topic; messages from agents, see RoutingKey
-	ExchangeEnrol     = "muster.enrol"     // direct; enrolments, with KeyEnrol
+	ExchangeEnroll    = "muster.enroll"    // direct; enrollments, with KeyEnroll
 )
 
-// The queues that the orchestrator consumes, and the routing key of enrolments.
+// The queues that the orchestrator consumes, and the routing key of enrollments.
 const (
-	QueueReplies    = "muster.replies"
-	QueuePresence   = "muster.presence"
-	QueueEnrolments = "muster.enrolments"
-	KeyEnrol        = "enrol"
+	QueueReplies     = "muster.replies"
+	QueuePresence    = "muster.presence"
+	QueueEnrollments = "muster.enrollments"
+	KeyEnroll        = "enroll"
 )
 
 // KeyRepeats is the routing key of a list of wire.Repeat: from an embedded hub in QueuePresence, and back to it by ExchangeOrders. It is
@@ -56,8 +56,8 @@ const (
 	repliesQueueLength = 100_000
 	presenceLength     = 50_000
 	presenceTTL        = 2 * time.Minute
-	enrolmentsLength   = 10_000
-	enrolmentsTTL      = 10 * time.Minute
+	enrollmentsLength  = 10_000
+	enrollmentsTTL     = 10 * time.Minute
 )
 
 // Topic is the kind of a message from an agent, and the last word of its routing key. There are few, since
@@ -77,8 +77,8 @@ func (t Topic) valid() bool {
 }
 
 const (
-	agentPrefix = "agent."
-	enrolPrefix = "enrol."
+	agentPrefix  = "agent."
+	enrollPrefix = "enroll."
 )
 
 // AgentUser returns the user name of an agent.
@@ -90,12 +90,12 @@ func AgentQueue(id string) string { return agentPrefix + id }
 // RoutingKey returns the routing key for a message from an agent to ExchangeAgents.
 func RoutingKey(id string, t Topic) string { return agentPrefix + id + "." + string(t) }
 
-// EnrolUser returns the user name for a login with an enrolment token.
-func EnrolUser(tokenID string) string { return enrolPrefix + tokenID }
+// EnrollUser returns the user name for a login with an enrollment token.
+func EnrollUser(tokenID string) string { return enrollPrefix + tokenID }
 
-// EnrolReplyQueue returns the name of the queue on which an agent waits for the response to its enrolment.
-func EnrolReplyQueue(tokenID, agentID string) string {
-	return enrolPrefix + tokenID + "." + agentID
+// EnrollReplyQueue returns the name of the queue on which an agent waits for the response to its enrollment.
+func EnrollReplyQueue(tokenID, agentID string) string {
+	return enrollPrefix + tokenID + "." + agentID
 }
 
 // ParseRoutingKey parses a routing key of ExchangeAgents.
@@ -135,7 +135,7 @@ func Declare(ctx context.Context, s *Session) error {
 		}
 		for _, e := range []struct{ name, kind string }{
 			{ExchangeOrders, amqp.ExchangeDirect}, {ExchangeBroadcast, amqp.ExchangeTopic},
-			{shared, amqp.ExchangeTopic}, {ExchangeAgents, amqp.ExchangeTopic}, {ExchangeEnrol, amqp.ExchangeDirect},
+			{shared, amqp.ExchangeTopic}, {ExchangeAgents, amqp.ExchangeTopic}, {ExchangeEnroll, amqp.ExchangeDirect},
 		} {
 			if err := ch.ExchangeDeclare(e.name, e.kind, true, false, false, false, args[e.name]); err != nil {
 				return fmt.Errorf("exchange %s: %w", e.name, err)
@@ -188,8 +188,8 @@ func sharedQueues(fromAgents string) []queueSpec {
 			keys: []string{RoutingKey("*", TopicReply), RoutingKey("*", TopicAlert), RoutingKey("*", TopicFact)}},
 		{name: QueuePresence, transient: true, exchange: fromAgents,
 			args: bounded(presenceLength, presenceTTL), keys: []string{RoutingKey("*", TopicPresence)}},
-		{name: QueueEnrolments, exchange: ExchangeEnrol,
-			args: bounded(enrolmentsLength, enrolmentsTTL), keys: []string{KeyEnrol}},
+		{name: QueueEnrollments, exchange: ExchangeEnroll,
+			args: bounded(enrollmentsLength, enrollmentsTTL), keys: []string{KeyEnroll}},
 	}
 }
 
@@ -237,10 +237,10 @@ func DeleteAgentQueue(ctx context.Context, s *Session, id string) error {
 	return nil
 }
 
-// DeclareEnrolReplyQueue declares the queue for the response to an enrolment and returns its name. The queue is
+// DeclareEnrollReplyQueue declares the queue for the response to an enrollment and returns its name. The queue is
 // deleted when the session ends.
-func DeclareEnrolReplyQueue(ctx context.Context, s *Session, tokenID, agentID string) (string, error) {
-	name := EnrolReplyQueue(tokenID, agentID)
+func DeclareEnrollReplyQueue(ctx context.Context, s *Session, tokenID, agentID string) (string, error) {
+	name := EnrollReplyQueue(tokenID, agentID)
 	err := s.call(ctx, func(ch *amqp.Channel) error {
 		_, err := ch.QueueDeclare(name, false, false, true, false, nil)
 		return err

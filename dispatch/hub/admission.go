@@ -133,7 +133,7 @@ func (h *Hub) register(c *conn) *amqpError {
 const (
 	// frameCost is added to the size of each frame when bytes per second are counted, so that tiny frames have their price.
 	frameCost = 4 << 10
-	// machinesPerToken is how many times more than an agent the machines that enrol with one token may send together.
+	// machinesPerToken is how many times more than an agent the machines that enroll with one token may send together.
 	machinesPerToken = 10
 )
 

@@ -101,7 +101,7 @@ func FuzzMethods(f *testing.F) {
 	f.Add(uint32(basicConsume), (&encoder{}).short(0).shortstr("q").shortstr("t").octet(0).table().b)
 	f.Add(uint32(queueBind), (&encoder{}).short(0).shortstr("q").shortstr("amq.topic").shortstr("#").octet(0).table().b)
 	f.Fuzz(func(t *testing.T, id uint32, args []byte) {
-		for _, user := range []string{"orchestrator", "agent.1", "enrol.1"} {
+		for _, user := range []string{"orchestrator", "agent.1", "enroll.1"} {
 			ch := fuzzChannel(t, user)
 			before := len(ch.conn.hub.exchanges)
 			e := ch.method(methodID(id), &decoder{b: args})

@@ -24,11 +24,11 @@ func topology(t *testing.T, h *running, length int) *amqp.Channel {
 	t.Helper()
 	o := channel(t, dial(t, h.trusted, "o"))
 	must(t, o.ExchangeDeclare(bus.ExchangeAgents, "topic", true, false, false, false, nil))
-	must(t, o.ExchangeDeclare(bus.ExchangeEnrol, "direct", true, false, false, false, nil))
+	must(t, o.ExchangeDeclare(bus.ExchangeEnroll, "direct", true, false, false, false, nil))
 	_, err := o.QueueDeclare(bus.QueueReplies, true, false, false, false, amqp.Table{"x-max-length": int64(length)})
 	must(t, err)
 	must(t, o.QueueBind(bus.QueueReplies, bus.RoutingKey("*", bus.TopicReply), bus.ExchangeAgents, false, nil))
-	must(t, o.QueueBind(bus.QueueReplies, bus.KeyEnrol, bus.ExchangeEnrol, false, nil))
+	must(t, o.QueueBind(bus.QueueReplies, bus.KeyEnroll, bus.ExchangeEnroll, false, nil))
 	return o
 }
 
@@ -59,17 +59,17 @@ func TestTokenHolderCannotDeclareManyQueues(t *testing.T) {
 	t.Parallel()
 	bounds := limits.Default()
 	h := start(t, hub.Config{Limits: bounds}, nil)
-	c := dial(t, h.agents, "enrol.1")
-	if _, err := channel(t, c).QueueDeclare("enrol.1.durable", true, false, false, false, nil); err == nil || !strings.Contains(err.Error(), "exclusive") {
+	c := dial(t, h.agents, "enroll.1")
+	if _, err := channel(t, c).QueueDeclare("enroll.1.durable", true, false, false, false, nil); err == nil || !strings.Contains(err.Error(), "exclusive") {
 		t.Errorf("a durable queue: %v", err)
 	}
-	if _, err := channel(t, c).QueueDeclare("enrol.1."+strings.Repeat("x", 200), false, false, true, false, nil); err == nil {
+	if _, err := channel(t, c).QueueDeclare("enroll.1."+strings.Repeat("x", 200), false, false, true, false, nil); err == nil {
 		t.Error("a long name")
 	}
 	declared := 0
 	for i := range 20 {
 		ch := channel(t, c)
-		_, err := ch.QueueDeclare(fmt.Sprintf("enrol.1.m%d", i), false, false, true, false, nil)
+		_, err := ch.QueueDeclare(fmt.Sprintf("enroll.1.m%d", i), false, false, true, false, nil)
 		if err == nil {
 			declared++
 		} else if !strings.Contains(err.Error(), "the limit of 4 queues") {
@@ -84,8 +84,8 @@ func TestTokenHolderCannotDeclareManyQueues(t *testing.T) {
 	}
 	must(t, c.Close())
 	poll.Until(t, "no queues", func() bool { return h.Stats().Queues == 0 })
-	if _, err := channel(t, dial(t, h.agents, "enrol.2")).QueueDeclare("enrol.2.m", false, false, true, false, nil); err != nil {
-		t.Errorf("a machine that enrols afterwards: %v", err)
+	if _, err := channel(t, dial(t, h.agents, "enroll.2")).QueueDeclare("enroll.2.m", false, false, true, false, nil); err != nil {
+		t.Errorf("a machine that enrolls afterwards: %v", err)
 	}
 }
 

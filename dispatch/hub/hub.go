@@ -324,7 +324,7 @@ func (h *Hub) Disconnect(user string) int {
 	return len(conns)
 }
 
-// disconnectDeleted closes the connections of those users whose agent or enrolment token was deleted.
+// disconnectDeleted closes the connections of those users whose agent or enrollment token was deleted.
 func (h *Hub) disconnectDeleted(users ...string) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()

@@ -22,7 +22,7 @@ import (
 func TestMalformedInputEndsConnection(t *testing.T) {
 	t.Parallel()
 	h := start(t, hub.Config{HandshakeTimeout: 2 * time.Second}, nil)
-	other := channel(t, dial(t, h.agents, "enrol.1"))
+	other := channel(t, dial(t, h.agents, "enroll.1"))
 	frame := func(kind byte, channel byte, payload string) string {
 		n := len(payload)
 		return string([]byte{kind, 0, channel, byte(n >> 24), byte(n >> 16), byte(n >> 8), byte(n)}) + payload + "\xce"
@@ -65,7 +65,7 @@ func TestMalformedInputEndsConnection(t *testing.T) {
 			})
 		}
 	})
-	if _, err := other.QueueDeclare("enrol.1.a", false, false, true, false, nil); err != nil {
+	if _, err := other.QueueDeclare("enroll.1.a", false, false, true, false, nil); err != nil {
 		t.Errorf("another connection was affected: %v", err)
 	}
 	poll.Until(t, "only the other connection is left", func() bool { return h.Stats().Connections == 1 })
@@ -90,14 +90,14 @@ func TestLimits(t *testing.T) {
 	bounds := limits.Default()
 	bounds.Connections, bounds.ConnectionsPerToken, bounds.Channels, bounds.QueuesPerConnection, bounds.MessageBytes = 3, 2, 2, 1, 1000
 	h := start(t, hub.Config{Limits: bounds}, nil)
-	first := dial(t, h.agents, "enrol.1")
-	second := dial(t, h.agents, "enrol.1")
-	if _, err := dialErr(h.agents, "enrol.1", amqp.Config{}); err == nil {
+	first := dial(t, h.agents, "enroll.1")
+	second := dial(t, h.agents, "enroll.1")
+	if _, err := dialErr(h.agents, "enroll.1", amqp.Config{}); err == nil {
 		t.Error("a third connection of one user")
 	}
 	poll.Until(t, "the third connection is closed", func() bool { return h.Stats().Connections == 2 })
-	third := dial(t, h.agents, "enrol.2")
-	if _, err := dialErr(h.agents, "enrol.3", amqp.Config{}); err == nil {
+	third := dial(t, h.agents, "enroll.2")
+	if _, err := dialErr(h.agents, "enroll.3", amqp.Config{}); err == nil {
 		t.Error("a fourth connection")
 	}
 	if _, err := amqp.Dial("amqp://x:y@" + h.trusted); err != nil {
@@ -109,16 +109,16 @@ func TestLimits(t *testing.T) {
 		t.Error("a third channel")
 	}
 	ch := channel(t, second)
-	_, err := ch.QueueDeclare("enrol.1.a", false, false, true, false, nil)
+	_, err := ch.QueueDeclare("enroll.1.a", false, false, true, false, nil)
 	must(t, err)
-	if _, err := ch.QueueDeclare("enrol.1.b", false, false, true, false, nil); err == nil {
+	if _, err := ch.QueueDeclare("enroll.1.b", false, false, true, false, nil); err == nil {
 		t.Error("a second queue")
 	}
 	ch = channel(t, third)
 	orchestrator := channel(t, dial(t, h.trusted, "o"))
-	must(t, orchestrator.ExchangeDeclare(bus.ExchangeEnrol, "direct", true, false, false, false, nil))
+	must(t, orchestrator.ExchangeDeclare(bus.ExchangeEnroll, "direct", true, false, false, false, nil))
 	closed := ch.NotifyClose(make(chan *amqp.Error, 1))
-	must(t, ch.PublishWithContext(t.Context(), bus.ExchangeEnrol, bus.KeyEnrol, false, false, amqp.Publishing{Body: make([]byte, 1001)}))
+	must(t, ch.PublishWithContext(t.Context(), bus.ExchangeEnroll, bus.KeyEnroll, false, false, amqp.Publishing{Body: make([]byte, 1001)}))
 	if e := receive(t, closed); e.Code != 406 {
 		t.Errorf("closed with %v", e)
 	}

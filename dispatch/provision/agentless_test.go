@@ -31,7 +31,7 @@ func (w *fixture) report(id, what string) {
 	pass(time.Minute)
 }
 
-func TestAgentlessHostIsReadyAfterDoneAndItsTokenEnrolsNothing(t *testing.T) {
+func TestAgentlessHostIsReadyAfterDoneAndItsTokenEnrollsNothing(t *testing.T) {
 	t.Parallel()
 	onHypervisor(t, func(w *fixture, h *fakeHypervisor) {
 		w.addAgentlessHost()
@@ -40,7 +40,7 @@ func TestAgentlessHostIsReadyAfterDoneAndItsTokenEnrolsNothing(t *testing.T) {
 		w.report(id, "started")
 		w.want(model.HostProvisioning, model.InstanceStarting, "its first boot is to report done")
 		if err := w.db.Update(context.Background(), func(tx *state.Tx) error {
-			_, err := orchestrate.Enrol(tx, orchestrate.Enrolment{TokenID: h.tokens[id], AgentID: "a", PublicKey: make([]byte, 32), SealingKey: make([]byte, 32), Name: "a"})
+			_, err := orchestrate.Enroll(tx, orchestrate.Enrollment{TokenID: h.tokens[id], AgentID: "a", PublicKey: make([]byte, 32), SealingKey: make([]byte, 32), Name: "a"})
 			return err
 		}); err == nil {
 			w.t.Error("an agent has enrolled")

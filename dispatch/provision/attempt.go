@@ -102,9 +102,9 @@ func (a *attempt) do(ctx context.Context) (result, error) {
 	return a.power(ctx)
 }
 
-// provision advances a machine towards the enrolment of its agent, within the time limit.
+// provision advances a machine towards the enrollment of its agent, within the time limit.
 func (a *attempt) provision(ctx context.Context) (answer result, err error) {
-	limit, err := enrolLimit(a.view, a.w, a.driver.Describe(), a.call)
+	limit, err := enrollLimit(a.view, a.w, a.driver.Describe(), a.call)
 	if err != nil {
 		return answer, err
 	}
@@ -121,7 +121,7 @@ func (a *attempt) provision(ctx context.Context) (answer result, err error) {
 	if err := a.resumeIfAsked(ctx); err != nil {
 		return answer, err
 	}
-	if a.w.Step == model.StepBoot || a.w.Step == model.StepEnrol {
+	if a.w.Step == model.StepBoot || a.w.Step == model.StepEnroll {
 		return a.awaitAgent(ctx), nil
 	}
 	if a.spec, err = a.cfg.spec(a.view, a.w); err != nil {
@@ -198,12 +198,12 @@ func (a *attempt) create(ctx context.Context) (result, error) {
 	case drivers.Starting:
 		answer.Next = model.StepBoot
 	default:
-		answer.Next = model.StepEnrol
+		answer.Next = model.StepEnroll
 	}
 	return answer, nil
 }
 
-// awaitAgent checks a machine that boots. A failed query never fails the job: the agent may enrol all the same.
+// awaitAgent checks a machine that boots. A failed query never fails the job: the agent may enroll all the same.
 func (a *attempt) awaitAgent(ctx context.Context) result {
 	if _, attaches := a.driver.(drivers.Attacher); a.w.Do == model.ActionAttach && !attaches {
 		return result{Next: a.w.Step}
@@ -222,7 +222,7 @@ func (a *attempt) awaitAgent(ctx context.Context) result {
 	case drivers.Paused:
 		text = withReason("the machine is paused", m) + " (muster machine resume HOST)"
 	case drivers.Running:
-		answer.Next, answer.Booted = model.StepEnrol, a.w.Do == model.ActionAttach
+		answer.Next, answer.Booted = model.StepEnroll, a.w.Do == model.ActionAttach
 		if time.Since(a.w.Since) > silenceLimit && m.Properties["ip.eth0"] == "" && (a.cfg.ConsoleTail == nil || a.cfg.ConsoleTail(a.id) == "") {
 			text = m.Reason
 		}
@@ -251,7 +251,7 @@ func (a *attempt) timedOut(limit time.Duration) result {
 			text += ", and for downloads " + u.Scheme + "://" + u.Host + " (--public-url)"
 		}
 	}
-	return result{Final: true, Error: text + ".\nSee muster machine console; the host becomes ready once the agent enrols"}
+	return result{Final: true, Error: text + ".\nSee muster machine console; the host becomes ready once the agent enrolls"}
 }
 
 // firstBootTimedOut returns the failure of an agentless machine whose report is overdue.

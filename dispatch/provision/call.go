@@ -18,7 +18,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// timeoutSetting holds the minutes from the start of a machine to the enrolment of its agent.
+// timeoutSetting holds the minutes from the start of a machine to the enrollment of its agent.
 const timeoutSetting = "provision.timeout"
 
 // CallFor returns the driver of a machine and the call that reaches it. Error: Conflict (it has no driver).
@@ -170,8 +170,8 @@ func (d DriverQueries) inputs(r state.Reader, w *model.MachineWork) string {
 	return hex.EncodeToString(sum.Sum(nil))
 }
 
-// enrolLimit returns how long a machine may take from its start to the enrolment of its agent; 0 is no limit.
-func enrolLimit(r state.Reader, w *model.MachineWork, about drivers.Description, c drivers.Call) (time.Duration, error) {
+// enrollLimit returns how long a machine may take from its start to the enrollment of its agent; 0 is no limit.
+func enrollLimit(r state.Reader, w *model.MachineWork, about drivers.Description, c drivers.Call) (time.Duration, error) {
 	_, dist := distributionOf(r, w)
 	if text := cmp.Or(textOf(dist[timeoutSetting]), textOf(c.Settings[timeoutSetting])); text != "" {
 		limit, err := time.ParseDuration(text + "m")
@@ -181,9 +181,9 @@ func enrolLimit(r state.Reader, w *model.MachineWork, about drivers.Description,
 		return limit, nil
 	}
 	if textOf(dist["image"]) == "" {
-		return cmp.Or(about.InstallWithin, about.EnrolWithin), nil
+		return cmp.Or(about.InstallWithin, about.EnrollWithin), nil
 	}
-	return about.EnrolWithin, nil
+	return about.EnrollWithin, nil
 }
 
 // textOf returns a setting's value as a string.

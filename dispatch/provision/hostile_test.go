@@ -64,11 +64,11 @@ func TestInstallerThatIsDoneAfterTheTimeLimitContinues(t *testing.T) {
 		w.want(model.HostError, model.InstanceError, "has not enrolled")
 		w.do(func(tx *state.Tx) error { return orchestrate.RecordInstallerReport(tx, id, "done", "") })
 		pass(time.Second)
-		w.want(model.HostProvisioning, model.InstanceStarting, "is to enrol")
+		w.want(model.HostProvisioning, model.InstanceStarting, "is to enroll")
 	})
 }
 
-func TestInstallerAddressesStayVoidAtASecondEnrolment(t *testing.T) {
+func TestInstallerAddressesStayVoidAtASecondEnrollment(t *testing.T) {
 	t.Parallel()
 	onHypervisor(t, func(w *fixture, _ *fakeHypervisor) {
 		id := w.ready()

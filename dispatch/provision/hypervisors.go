@@ -49,7 +49,7 @@ func (d DriverQueries) agentOf(r state.Reader, grant *model.HypervisorGrant) *dr
 	agent, enrolled := state.Find[model.Agent](r, model.AgentOfHost(host.ID))
 	switch {
 	case !enrolled:
-		a.Problem = fmt.Sprintf("the host %s has no agent: enrol its machine", name)
+		a.Problem = fmt.Sprintf("the host %s has no agent: enroll its machine", name)
 	case agent.ID != grant.AgentID:
 		a.Problem = fmt.Sprintf("the agent of %s has enrolled after this was set: an administrator of the host must set it again", name)
 	case a.URI == "":

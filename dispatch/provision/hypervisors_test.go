@@ -31,9 +31,9 @@ func newAgentSite(t *testing.T) *agentSite {
 	s.Drivers.ByClass[model.AgentDriver] = libvirt.AgentDriver{Driver: libvirt.New()}
 	s.View = s.DB.View
 	s.DialHypervisor = func(_ context.Context, a *model.Agent, _ int) (net.Conn, error) {
-		return nil, errors.New("dialled " + s.HostRow(a.HostID).Name)
+		return nil, errors.New("dialed " + s.HostRow(a.HostID).Name)
 	}
-	s.hv1, s.hv2 = s.Enrol("a1", "hv1"), s.Enrol("a2", "hv2")
+	s.hv1, s.hv2 = s.Enroll("a1", "hv1"), s.Enroll("a2", "hv2")
 	s.env, _, _ = strings.Cut(orchestrate.HostPath(s.DB.Local(), s.HostRow(s.hv1)), "/")
 	s.report(s.hv1, "qemu:///system")
 	s.report(s.hv2, "qemu:///system")
@@ -115,14 +115,14 @@ func (s *agentSite) expectListing(platform, want string) {
 
 func TestPlatformOfAHypervisorAppearsOnce(t *testing.T) {
 	s := newAgentSite(t)
-	s.expectListing("hv2", "dialled hv2")
+	s.expectListing("hv2", "dialed hv2")
 	s.Do(func(tx *state.Tx) error { return orchestrate.DeletePlatform(tx, s.Org, s.named("hv2").ID) })
 	for _, uri := range []string{"qemu:///system", "", "lxc:///system"} {
 		s.report(s.hv2, uri)
 	}
-	taken := s.Enrol("a3", "lab")
+	taken := s.Enroll("a3", "lab")
 	s.report(taken, "qemu:///system")
-	s.report(s.Enrol("a4", "plain"), "")
+	s.report(s.Enroll("a4", "plain"), "")
 	var later string
 	s.Do(func(tx *state.Tx) error {
 		h, err := orchestrate.CreateHost(tx, s.Org, s.Env, model.Host{Name: "later"})
@@ -132,8 +132,8 @@ func TestPlatformOfAHypervisorAppearsOnce(t *testing.T) {
 	})
 	s.Do(by(adminOf(later), s.create(s.Org, "prepared", s.pointAt("later"))))
 	s.expectListing("prepared", "has no agent")
-	s.report(s.Enrol("a5", "later"), "qemu:///system")
-	s.expectListing("prepared", "dialled later")
+	s.report(s.Enroll("a5", "later"), "qemu:///system")
+	s.expectListing("prepared", "dialed later")
 	var names []string
 	for _, p := range lookup.All[model.PlatformRow](s.DB.Local(), s.Org) {
 		if p.Hypervisor != nil {
@@ -146,7 +146,7 @@ func TestPlatformOfAHypervisorAppearsOnce(t *testing.T) {
 	s.report(s.hv1, "")
 	s.expectListing("hv1", "reports no hypervisor")
 	s.report(s.hv1, "qemu+ssh://elsewhere/system?socket=/run/docker.sock")
-	s.expectListing("hv1", "dialled hv1")
+	s.expectListing("hv1", "dialed hv1")
 }
 
 func TestOnlyAnAdministratorOfTheHostChangesItsPlatforms(t *testing.T) {
@@ -181,7 +181,7 @@ func TestOnlyAnAdministratorOfTheHostChangesItsPlatforms(t *testing.T) {
 	s.Refused(model.Invalid, "not by a link", by(adminOf(s.hv1), put(s.platform, s.link(model.AgentHostKey, s.organization, "where"))))
 	doc := model.Platform{Driver: model.Driver{ClassName: model.AgentDriver}, Settings: []model.Setting{s.pointAt("hv1")}}
 	s.ExpectError(s.Test(t.Context(), s.DB.Local(), s.Org, doc, admin, adminOf(s.hv2)), model.Forbidden, "only an administrator")
-	s.ExpectError(s.Test(t.Context(), s.DB.Local(), s.Org, doc, member, adminOf(s.hv1)), model.Invalid, "dialled hv1")
+	s.ExpectError(s.Test(t.Context(), s.DB.Local(), s.Org, doc, member, adminOf(s.hv1)), model.Invalid, "dialed hv1")
 }
 
 func TestSettingsAndUncheckedWritesReachNoOtherHypervisor(t *testing.T) {
@@ -195,9 +195,9 @@ func TestSettingsAndUncheckedWritesReachNoOtherHypervisor(t *testing.T) {
 	s.Do(s.create(s.Org, "imported", s.pointAt("hv2")))
 	s.expectListing("imported", "set it again")
 	s.Do(by(adminOf(s.hv2), put(lookup.OwnerOf(s.named("imported")), s.pointAt("hv2"))))
-	s.expectListing("imported", "dialled hv2")
+	s.expectListing("imported", "dialed hv2")
 	s.Do(put(s.platform, s.pointAt("hv2")))
-	s.expectListing("hv1", "dialled hv1")
+	s.expectListing("hv1", "dialed hv1")
 }
 
 func TestPlatformFollowsItsHostAndNotItsName(t *testing.T) {
@@ -206,7 +206,7 @@ func TestPlatformFollowsItsHostAndNotItsName(t *testing.T) {
 	s.Do(s.UpdateHost(s.hv1, `{"name": "old", "environment": "Branch"}`))
 	s.Do(s.UpdateHost(s.hv2, `{"name": "hv1"}`))
 	s.Do(by(adminOf(s.hv1, s.hv2), put(s.platform, textSetting("libvirt.pool", "other"))))
-	s.expectListing("hv1", "dialled old")
+	s.expectListing("hv1", "dialed old")
 	s.follow()
 	s.ExpectJSON(lookup.OwnSettings(s.DB.Local(), s.platform), `"Branch/old"`)
 
@@ -216,15 +216,15 @@ func TestPlatformFollowsItsHostAndNotItsName(t *testing.T) {
 	s.Refused(model.Conflict, "has machines", by(adminOf(s.hv1, s.hv2), put(s.platform, s.pointAt("hv1"))))
 
 	s.Do(func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, s.Org, s.hv2) })
-	s.Enrol("a3", "hv1")
+	s.Enroll("a3", "hv1")
 	s.report(s.hv2, "qemu:///system")
 	s.expectListing("hv2", "has enrolled after")
 	s.Do(by(adminOf(s.hv2), put(lookup.OwnerOf(s.named("hv2")), s.pointAt("hv1"))))
-	s.expectListing("hv2", "dialled hv1")
+	s.expectListing("hv2", "dialed hv1")
 
 	s.Do(func(tx *state.Tx) error {
 		return errors.Join(orchestrate.DeleteInstance(tx, s.Org, s.hv2), orchestrate.DeleteHost(tx, s.Org, s.hv2))
 	})
-	s.Enrol("a4", "hv1")
+	s.Enroll("a4", "hv1")
 	s.expectListing("hv2", "was deleted")
 }

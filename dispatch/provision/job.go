@@ -103,7 +103,7 @@ func (j *job) step(ctx context.Context, platformID string) {
 		release()
 		return
 	}
-	state.Get[model.InstanceRow](view.Watched(ws), w.HostID) // an enrolment ends the wait
+	state.Get[model.InstanceRow](view.Watched(ws), w.HostID) // an enrollment ends the wait
 	before := j.previous
 	result := j.attempt(ctx, view, w)
 	release()

@@ -29,7 +29,7 @@ type fakeHypervisor struct {
 }
 
 func (h *fakeHypervisor) Describe() drivers.Description {
-	return drivers.Description{Connection: "url", EnrolWithin: 15 * time.Minute, InstallWithin: 90 * time.Minute, StopWithin: time.Minute}
+	return drivers.Description{Connection: "url", EnrollWithin: 15 * time.Minute, InstallWithin: 90 * time.Minute, StopWithin: time.Minute}
 }
 
 func (h *fakeHypervisor) Check(_ context.Context, c drivers.Call, _ drivers.Spec) (string, []drivers.Finding) {
@@ -118,7 +118,7 @@ func pass(d time.Duration) {
 func (w *fixture) ready() string {
 	id := w.provision()
 	pass(time.Second)
-	w.enrol(id)
+	w.enroll(id)
 	w.finish()
 	pass(time.Second)
 	return id
@@ -193,9 +193,9 @@ func TestLongCopyShowsProgressWithFewCommits(t *testing.T) {
 		if n := w.db.Local().Index() - before; n > 300/5+3 {
 			w.t.Errorf("%d commits", n)
 		}
-		w.enrol(id)
+		w.enroll(id)
 		pass(time.Second)
-		if got := w.timeline(); got != "check done, image done, start done, enrol done, clean up done" {
+		if got := w.timeline(); got != "check done, image done, start done, enroll done, clean up done" {
 			w.t.Error(got)
 		}
 	})
@@ -263,7 +263,7 @@ func TestFailedCleanUpDisturbsNeitherHostNorPower(t *testing.T) {
 		}
 		h.set(func() { h.cleanErr = nil })
 		w.power(model.ActionReboot)
-		if got := w.timeline(); !strings.HasSuffix(got, "clean up cancelled, clean up warning, reboot done, clean up done") {
+		if got := w.timeline(); !strings.HasSuffix(got, "clean up canceled, clean up warning, reboot done, clean up done") {
 			w.t.Error(got)
 		}
 	})
@@ -338,7 +338,7 @@ func TestInstallerReportsReachTheJob(t *testing.T) {
 		w.want(model.HostError, model.InstanceError, "the installer has failed")
 		w.provision()
 		report("done", "")
-		w.want(model.HostProvisioning, model.InstanceStarting, "is to enrol")
+		w.want(model.HostProvisioning, model.InstanceStarting, "is to enroll")
 	})
 }
 
@@ -380,7 +380,7 @@ func TestSecondMachineWithTheSameMachineIDIsWarned(t *testing.T) {
 		for _, name := range []string{"original", "clone"} {
 			w.addHost(name, "P")
 			w.ready()
-			if strings.Contains(w.timeline(), "enrol warning") != (name == "clone") {
+			if strings.Contains(w.timeline(), "enroll warning") != (name == "clone") {
 				w.t.Errorf("%s: %s", name, w.timeline())
 			}
 		}
@@ -400,7 +400,7 @@ func TestOnlyOwnUnusedObjectsAreOrphans(t *testing.T) {
 			{drivers.Found{ID: "orphan", Kind: drivers.KindMachine, Owner: us}, true, true},
 			{drivers.Found{ID: "of a host", Kind: drivers.KindMachine, Owner: us, Key: id}, false, false},
 			{drivers.Found{ID: "of a person", Kind: drivers.KindMachine}, false, false},
-			{drivers.Found{ID: "of a neighbour", Kind: drivers.KindMachine, Owner: drivers.Owner{Cluster: "here", Organization: "B"}}, false, false},
+			{drivers.Found{ID: "of a neighbor", Kind: drivers.KindMachine, Owner: drivers.Owner{Cluster: "here", Organization: "B"}}, false, false},
 			{drivers.Found{ID: "of the backup's cluster", Kind: drivers.KindMachine, Owner: drivers.Owner{Cluster: "there", Organization: w.org}}, false, true},
 			{drivers.Found{ID: "unused image", Kind: drivers.KindImage, Owner: us}, true, false},
 			{drivers.Found{ID: "used image", Kind: drivers.KindImage, Owner: us, Overlays: 1}, false, false},
@@ -434,7 +434,7 @@ func TestOnlyPlatformsWithoutConnectionAreSimulated(t *testing.T) {
 	})
 }
 
-func TestMachinePausedBeforeItsEnrolmentIsResumed(t *testing.T) {
+func TestMachinePausedBeforeItsEnrollmentIsResumed(t *testing.T) {
 	t.Parallel()
 	onHypervisor(t, func(w *fixture, h *fakeHypervisor) {
 		id := w.provision()
@@ -445,9 +445,9 @@ func TestMachinePausedBeforeItsEnrolmentIsResumed(t *testing.T) {
 			w.want(model.HostProvisioning, model.InstanceStarting, "its disk is full (muster machine resume HOST)")
 			w.power(model.ActionResume)
 			pass(time.Minute)
-			w.want(model.HostProvisioning, model.InstanceStarting, "its agent is to enrol")
+			w.want(model.HostProvisioning, model.InstanceStarting, "its agent is to enroll")
 		}
-		w.enrol(id)
+		w.enroll(id)
 		w.finish()
 		pass(time.Second)
 		w.want(model.HostReady, model.InstanceRunning, "")

@@ -147,11 +147,11 @@ func TestInstalledMachineNeverGetsTheInstallerAgain(t *testing.T) {
 		pass(time.Minute)
 		r.wantDisk("after another request")
 		r.fake.tokens[id] = token
-		r.enrol(id)
+		r.enroll(id)
 		synctest.Wait()
 		r.want(model.HostReady, model.InstanceRunning, "")
 		if _, busy := state.Get[model.MachineWork](r.db.Local(), id); busy {
-			r.t.Error("the work continues after the enrolment")
+			r.t.Error("the work continues after the enrollment")
 		}
 		r.View = func(context.Context) (*state.View, error) { return nil, errors.New("no leader") }
 		r.wantDisk("without a leader")

@@ -45,8 +45,8 @@ func (d DriverQueries) discover(ctx context.Context, r state.Reader, p *model.Pl
 		return inv, err
 	}
 	for _, f := range all {
-		_, neighbour := state.Get[model.OrganizationRow](view, f.Owner.Organization)
-		if f.Owner.Organization == p.OrgID || !neighbour && f.Owner.Cluster != d.ClusterID() {
+		_, neighbor := state.Get[model.OrganizationRow](view, f.Owner.Organization)
+		if f.Owner.Organization == p.OrgID || !neighbor && f.Owner.Cluster != d.ClusterID() {
 			inv.objects = append(inv.objects, object{f, describe(view, inv.call.Owner, f)})
 		}
 	}

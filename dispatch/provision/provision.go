@@ -178,7 +178,7 @@ func (s *slots) addUsers(platformID string, n int) chan struct{} {
 	return of.calls
 }
 
-// wait returns when something in ws changes, wake is signalled, ctx ends, or at until unless that is zero.
+// wait returns when something in ws changes, wake is signaled, ctx ends, or at until unless that is zero.
 func wait(ctx context.Context, ws *state.WatchSet, wake <-chan struct{}, until time.Time) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

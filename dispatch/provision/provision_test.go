@@ -69,7 +69,7 @@ func (c *fakeDriver) count(call string) (n int) {
 }
 
 func (c *fakeDriver) Describe() drivers.Description {
-	return drivers.Description{Name: "Cloud", Text: "t", EnrolWithin: 10 * time.Minute, StopWithin: time.Minute}
+	return drivers.Description{Name: "Cloud", Text: "t", EnrollWithin: 10 * time.Minute, StopWithin: time.Minute}
 }
 
 func (c *fakeDriver) Create(_ context.Context, call drivers.Call, s drivers.Spec) (drivers.Machine, error) {
@@ -199,11 +199,11 @@ func (w *fixture) instance() model.Instance {
 	return i
 }
 
-// enrol enrols the machine's agent with the token that the driver got.
-func (w *fixture) enrol(instance string) {
+// enroll enrolls the machine's agent with the token that the driver got.
+func (w *fixture) enroll(instance string) {
 	w.t.Helper()
 	w.do(func(tx *state.Tx) error {
-		_, err := orchestrate.Enrol(tx, orchestrate.Enrolment{
+		_, err := orchestrate.Enroll(tx, orchestrate.Enrollment{
 			TokenID: w.fake.tokens[instance], AgentID: "agent-" + instance, PublicKey: make([]byte, 32), SealingKey: make([]byte, 32), Name: "any",
 			Facts: map[string]string{"os": "debian", model.MachineIDProperty: "same"},
 		})
@@ -302,10 +302,10 @@ func TestProvision(t *testing.T) {
 		time.Sleep(3 * time.Second)
 		synctest.Wait()
 		i := w.instance()
-		if !strings.Contains(i.Waiting, "is to enrol") || len(i.Properties) != 2 || i.Properties[1].Value != "big" {
+		if !strings.Contains(i.Waiting, "is to enroll") || len(i.Properties) != 2 || i.Properties[1].Value != "big" {
 			t.Errorf("when it runs: %+v", i)
 		}
-		w.enrol(id)
+		w.enroll(id)
 		if i := w.instance(); w.state() != model.HostProvisioning || i.State != model.InstanceRunning || i.Hostname != "h 1" || i.Waiting != "" {
 			t.Errorf("while the applications are installed: %s, %+v", w.state(), i)
 		}
@@ -376,10 +376,10 @@ func TestNextLeaderContinuesCreation(t *testing.T) {
 				if w.fake.made[id] != 1 || len(w.fake.machines) != 1 {
 					t.Errorf("%d machines were created, and %v exist", w.fake.made[id], w.fake.machines)
 				}
-				if i := w.instance(); !strings.Contains(i.Waiting, "is to enrol") {
+				if i := w.instance(); !strings.Contains(i.Waiting, "is to enroll") {
 					t.Errorf("the next leader reached %+v", i)
 				}
-				w.enrol(id)
+				w.enroll(id)
 				w.finish()
 				if w.state() != model.HostReady {
 					t.Errorf("in the end: %s", w.state())
@@ -427,13 +427,13 @@ func TestFailures(t *testing.T) {
 		if w.state() != model.HostProvisioning || w.instance().Error != "" {
 			t.Errorf("after the retry: %s, %+v", w.state(), w.instance())
 		}
-		// The agent enrols too late, and the host becomes ready by itself.
+		// The agent enrolls too late, and the host becomes ready by itself.
 		time.Sleep(11 * time.Minute)
 		synctest.Wait()
 		if i := w.instance(); w.state() != model.HostError || !strings.Contains(i.Error, "has not enrolled within 10m0s") {
 			t.Errorf("without its agent: %s, %+v", w.state(), i)
 		}
-		w.enrol(id)
+		w.enroll(id)
 		w.finish()
 		if i := w.instance(); w.state() != model.HostReady || i.Error != "" || i.State != model.InstanceRunning {
 			t.Errorf("with its agent: %s, %+v", w.state(), i)
@@ -468,7 +468,7 @@ func TestInstanceDeletedDuringCreation(t *testing.T) {
 		}
 		// The old machine's token is invalid, and a new machine can be created at once.
 		w.do(func(tx *state.Tx) error {
-			_, err := orchestrate.Enrol(tx, orchestrate.Enrolment{TokenID: w.fake.tokens[id], AgentID: "late", PublicKey: make([]byte, 32), Name: "x"})
+			_, err := orchestrate.Enroll(tx, orchestrate.Enrollment{TokenID: w.fake.tokens[id], AgentID: "late", PublicKey: make([]byte, 32), Name: "x"})
 			if model.CodeOf(err) != model.NotFound {
 				t.Errorf("the agent of a deleted machine enrolled: %v", err)
 			}

@@ -24,7 +24,7 @@ type DriverQueries struct {
 	Addresses func() (node string, bus []string)
 	// HasAgentPackages reports whether machines can install the agent from this node; nil: they can.
 	HasAgentPackages func() bool
-	// MachineToken returns the enrolment token of an instance.
+	// MachineToken returns the enrollment token of an instance.
 	MachineToken func(r state.Reader, i *model.InstanceRow) (string, error)
 	// ClusterID returns the id that marks the objects that drivers create. A restore may change it.
 	ClusterID func() string
@@ -58,7 +58,7 @@ func (d DriverQueries) Driver(class string) (orchestrate.DriverInfo, bool) {
 	return info, true
 }
 
-// Token returns the enrolment token of an instance.
+// Token returns the enrollment token of an instance.
 func (d DriverQueries) Token(r state.Reader, i *model.InstanceRow) (string, error) {
 	return d.MachineToken(r, i)
 }
@@ -174,7 +174,7 @@ func (d DriverQueries) Check(ctx context.Context, tx *state.Tx, hostID string, r
 	handle, findings := checker.Check(ctx, call, s)
 	_, err = claimAddresses(tx, driver, i.ID, handle)
 	findings = append(findings, drivers.Findings(err)...)
-	if _, err := enrolLimit(tx, w, driver.Describe(), call); err != nil {
+	if _, err := enrollLimit(tx, w, driver.Describe(), call); err != nil {
 		findings = append(findings, drivers.Finding{Problem: err.Error()})
 	}
 	if refused != nil || ctx.Err() != nil || !needsChange(findings) {

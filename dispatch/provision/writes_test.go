@@ -21,7 +21,7 @@ import (
 const (
 	keyURL    = "libvirt.connectUrl"
 	localURL  = "qemu:///system?socket=/nonexistent"
-	remoteURL = "qemu+ssh://hypervisor/system" // without a key, so nothing is dialled
+	remoteURL = "qemu+ssh://hypervisor/system" // without a key, so nothing is dialed
 
 	member, admin = false, true
 )

@@ -44,7 +44,7 @@ func (r *rig) IsLeader() bool             { return true }
 func newRig(t *testing.T, limit int64, names ...string) *rig {
 	t.Parallel()
 	w := rulestest.New(t)
-	r := &rig{World: w, DB: w.DB, host: w.Enrol("agent", "web1"), nodes: map[string]*Relay{}, members: map[string]bool{}}
+	r := &rig{World: w, DB: w.DB, host: w.Enroll("agent", "web1"), nodes: map[string]*Relay{}, members: map[string]bool{}}
 	for _, name := range names {
 		relay, err := New(Config{
 			Store: r, Log: slog.New(slog.DiscardHandler), Node: name, Dir: t.TempDir(), Limit: limit, DiskFull: r.full.Load, DialAgent: r.dialAgent,
@@ -220,11 +220,11 @@ func TestOpenSessionsAreLimited(t *testing.T) {
 	for i := range maxPerOrganization {
 		if i > 0 && i%maxPerHost == 0 {
 			r.ExpectError(rulestest.Err(r.tryOpen("more", r.host)), model.Conflict, "the host has 16 open sessions")
-			r.host = r.Enrol(fmt.Sprint("agent", i), fmt.Sprint("host", i))
+			r.host = r.Enroll(fmt.Sprint("agent", i), fmt.Sprint("host", i))
 		}
 		last = r.open(fmt.Sprint(i))
 	}
-	r.ExpectError(rulestest.Err(r.tryOpen("more", r.Enrol("last", "last"))), model.Conflict, "256 open sessions")
+	r.ExpectError(rulestest.Err(r.tryOpen("more", r.Enroll("last", "last"))), model.Conflict, "256 open sessions")
 	r.Must(last.Close())
 	r.open("more")
 }

@@ -198,7 +198,7 @@ func (s *Switch) supervise(conn *framed.Conn, agentID string) {
 
 var errStopping = errors.New("the node is stopping")
 
-// Accept reads the hello of an agent that has dialled this node, and passes the connection to its caller, on whichever node that
+// Accept reads the hello of an agent that has dialed this node, and passes the connection to its caller, on whichever node that
 // waits. It owns the connection unless it returns an error.
 func (s *Switch) Accept(ctx context.Context, conn net.Conn) error { return s.accept(ctx, conn, true) }
 

@@ -227,7 +227,7 @@ func TestChannelsGetTheirNotices(t *testing.T) {
 	r.startDuty(m)
 	r.channel("ops", r.agreed("ops@example.org", "night@example.org"), model.NoticeError)
 	r.channel("other", `{"to": "other@example.org"}`, model.NoticeDrift)
-	r.channel("invalid", `{"colour": "red"}`, model.NoticeError)
+	r.channel("invalid", `{"color": "red"}`, model.NoticeError)
 	r.jobsFail(3)
 	r.advanceClock(time.Minute)
 	poll.Until(r.t, "a first attempt", func() bool { w, h := r.channelHealth("ops"); return len(m.all()) == 1 && w == 3 && h != nil })

@@ -76,16 +76,16 @@ func TestAddresses(t *testing.T) {
 func TestConnectsOnlyToCheckedAddresses(t *testing.T) {
 	t.Parallel()
 	s := NewSender(nil)
-	asked, dialled := 0, ""
+	asked, dialed := 0, ""
 	var answer []netip.Addr
 	s.dialer.Resolve = func(context.Context, string) ([]netip.Addr, error) { asked++; return answer, nil }
 	s.dialer.Dial = func(_ context.Context, _, address string) (net.Conn, error) {
-		dialled = address
+		dialed = address
 		return nil, errors.New("no")
 	}
 	for _, c := range []struct {
 		addrs   []string
-		dialled string
+		dialed  string
 		refused bool
 	}{
 		{[]string{"93.184.216.34"}, "93.184.216.34:443", false},
@@ -93,19 +93,19 @@ func TestConnectsOnlyToCheckedAddresses(t *testing.T) {
 		{[]string{"::ffff:10.0.0.1"}, "", true},
 		{nil, "", true},
 	} {
-		answer, asked, dialled = nil, 0, ""
+		answer, asked, dialed = nil, 0, ""
 		for _, a := range c.addrs {
 			answer = append(answer, netip.MustParseAddr(a))
 		}
 		_, err := s.dialer.DialContext(t.Context(), "tcp", "hook.example.org:443")
 		var forbidden *egress.ForbiddenError
-		if err == nil || asked != 1 || dialled != c.dialled || errors.As(err, &forbidden) != c.refused {
-			t.Errorf("%v: resolved %d times, dialled %q, %v", c.addrs, asked, dialled, err)
+		if err == nil || asked != 1 || dialed != c.dialed || errors.As(err, &forbidden) != c.refused {
+			t.Errorf("%v: resolved %d times, dialed %q, %v", c.addrs, asked, dialed, err)
 		}
 	}
 	for _, host := range []string{"127.0.0.1:80", "[::1]:80", "[::ffff:127.0.0.1]:80", "[fe80::1%25lo]:80"} {
-		if _, err := s.dialer.DialContext(t.Context(), "tcp", host); err == nil || dialled != "" {
-			t.Errorf("%s was dialled: %q, %v", host, dialled, err)
+		if _, err := s.dialer.DialContext(t.Context(), "tcp", host); err == nil || dialed != "" {
+			t.Errorf("%s was dialed: %q, %v", host, dialed, err)
 		}
 	}
 }

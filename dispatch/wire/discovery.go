@@ -17,25 +17,25 @@ const discoveryPrefix = "discover-"
 
 // DiscoveryToken returns the token with which machines ask to join the environment of a name, ORGANIZATION/ENVIRONMENT. Anybody can
 // derive it. It trusts nothing yet: see WithTrust.
-func DiscoveryToken(name string) EnrolToken {
+func DiscoveryToken(name string) EnrollToken {
 	id, seed := sha256.Sum256([]byte("muster-discovery-id\x00"+name)), sha256.Sum256([]byte("muster-discovery-key\x00"+name))
 	org, env, _ := strings.Cut(name, "/")
-	return EnrolToken{
+	return EnrollToken{
 		ID: discoveryPrefix + hex.EncodeToString(id[:16]), Seed: seed[:], Key: make([]byte, ed25519.PublicKeySize), Organization: org, Environment: env,
 	}
 }
 
 // IsDiscovery reports whether DiscoveryToken has made the token.
-func (t EnrolToken) IsDiscovery() bool { return strings.HasPrefix(t.ID, discoveryPrefix) }
+func (t EnrollToken) IsDiscovery() bool { return strings.HasPrefix(t.ID, discoveryPrefix) }
 
 // Trust returns the public part of a token as text: the generation and the key of the organization, and the digest of the CA, if any.
-func (t EnrolToken) Trust() string {
+func (t EnrollToken) Trust() string {
 	ca, _ := hex.DecodeString(t.CA) // see validate
 	return strconv.FormatUint(t.Generation, 10) + "." + base64.RawURLEncoding.EncodeToString(append(ca, t.Key...))
 }
 
 // WithTrust returns the token with what a text of Trust says. Errors wrap ErrMalformed.
-func (t EnrolToken) WithTrust(text string) (EnrolToken, error) {
+func (t EnrollToken) WithTrust(text string) (EnrollToken, error) {
 	first, rest, _ := strings.Cut(text, ".")
 	generation, err := strconv.ParseUint(first, 10, 64)
 	raw, rawErr := base64.RawURLEncoding.DecodeString(rest)

@@ -14,7 +14,7 @@ type KeyChain []byte
 
 const (
 	linkSize = ed25519.PublicKeySize + ed25519.SignatureSize
-	// maxLinks is what fits into a login. An agent whose recorded key is older must enrol again.
+	// maxLinks is what fits into a login. An agent whose recorded key is older must enroll again.
 	maxLinks = 8
 	// linkDomain begins the signed bytes of a link.
 	linkDomain = "muster-agent-key-v1\x00"

@@ -12,8 +12,8 @@ import (
 const maxLogin = 2048
 
 // SignLogin returns the statement that user sends as its AMQP password, as base64url text. counter must be
-// higher than in every earlier login. key is the agent's key, or that of the enrolment token while the agent
-// enrols. It fails if the key has the wrong length or the user name is too long.
+// higher than in every earlier login. key is the agent's key, or that of the enrollment token while the agent
+// enrolls. It fails if the key has the wrong length or the user name is too long.
 func SignLogin(user string, counter uint64, at time.Time, key ed25519.PrivateKey) (string, error) {
 	return Agent{Key: key}.SignLogin(user, counter, at)
 }

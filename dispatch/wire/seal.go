@@ -14,7 +14,7 @@ import (
 type OrganizationKeys struct {
 	Generation uint64 `json:"generation,omitempty"` // rises with each rotation, from 0
 	Signing    []byte `json:"signing"`              // Ed25519
-	Sealing    []byte `json:"sealing,omitempty"`    // X25519; an enrolment token lacks it
+	Sealing    []byte `json:"sealing,omitempty"`    // X25519; an enrollment token lacks it
 }
 
 // Equal reports whether all keys and the generation are the same.

@@ -95,7 +95,7 @@ func TestAgentRefusesWhatTheOrganizationHasNotSealedForIt(t *testing.T) {
 		"for another agent":            {mustSeal(t, toOther, KindOrder, Order{}), ErrSealed},
 		"passed on by another agent":   {passOn(other, mustSeal(t, toOther, KindOrder, Order{}), KindOrder), ErrSignature},
 		"signed as another kind":       {passOn(a, mustSeal(t, o, KindQuery, Order{}), KindOrder), ErrSignature},
-		"labelled as another kind":     {altered(t, mustSeal(t, o, KindQuery, Order{}), func(e *envelope) { e.Kind = KindOrder }), ErrSealed},
+		"labeled as another kind":      {altered(t, mustSeal(t, o, KindQuery, Order{}), func(e *envelope) { e.Kind = KindOrder }), ErrSealed},
 		"of another kind":              {mustSeal(t, o, KindQuery, Order{}), ErrKind},
 		"signed by another":            {mustSeal(t, otherOrg, KindOrder, Order{}), ErrSignature},
 		"with a body of another shape": {mustSeal(t, o, KindOrder, []int{1}), ErrMalformed},

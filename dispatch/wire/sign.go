@@ -15,7 +15,7 @@ const MaxSize = 16 << 20
 // domain begins the signed bytes, so that signatures made for other purposes never verify here.
 const domain = "muster-wire-v1"
 
-// Errors of Open, OpenEnrol and VerifyLogin wrap exactly one of these.
+// Errors of Open, OpenEnroll and VerifyLogin wrap exactly one of these.
 var (
 	// ErrMalformed means that the data is not an envelope, is too large, or has a body of another type.
 	ErrMalformed = errors.New("malformed message")
@@ -63,7 +63,7 @@ func KeyID(pub ed25519.PublicKey) string {
 	return hex.EncodeToString(sum[:16])
 }
 
-// AgentID returns the id of the agent that enrols with the private key of pub. It is derived from the key, so an
+// AgentID returns the id of the agent that enrolls with the private key of pub. It is derived from the key, so an
 // agent cannot claim another agent's id.
 func AgentID(pub ed25519.PublicKey) string { return KeyID(pub) }
 

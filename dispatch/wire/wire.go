@@ -1,5 +1,5 @@
 // Package wire defines the messages between the orchestrator and the agents. They are versioned, signed and,
-// but for logins, enrolments and heartbeats, encrypted. They are the same on the embedded hub and on RabbitMQ.
+// but for logins, enrollments and heartbeats, encrypted. They are the same on the embedded hub and on RabbitMQ.
 // Agents import this package, so it imports nothing of the server.
 package wire
 
@@ -38,14 +38,14 @@ const (
 	KindSyncState Kind = "sync-state"
 	KindAnswer    Kind = "answer"
 
-	// Signed with the key of the agent or of its enrolment token.
-	KindEnrol Kind = "enrol"
-	KindLogin Kind = "login"
+	// Signed with the key of the agent or of its enrollment token.
+	KindEnroll Kind = "enroll"
+	KindLogin  Kind = "login"
 )
 
 // clear reports whether messages of this kind are only signed.
 func (k Kind) clear() bool {
-	return k == KindLogin || k == KindEnrol || k == KindPresence || k == kindSuccession || k == KindIntroduction
+	return k == KindLogin || k == KindEnroll || k == KindPresence || k == kindSuccession || k == KindIntroduction
 }
 
 // Order is a change for one agent: the steps of its catalogs, which run one after the other.
@@ -141,7 +141,7 @@ const (
 	StatusError       Status = "error"
 	StatusInterrupted Status = "interrupted" // cut off, and its effect cannot be checked
 	StatusUndone      Status = "undone"      // part of a risky order that was undone, whose first step says why; or a release that was put back
-	StatusSkipped     Status = "skipped"     // not started, because an earlier step failed or the change was cancelled
+	StatusSkipped     Status = "skipped"     // not started, because an earlier step failed or the change was canceled
 )
 
 // StepResult is the outcome of one step.
@@ -222,10 +222,10 @@ type Presence struct {
 // MaxProblem is the maximum length of Presence.Problem in bytes.
 const MaxProblem = 400
 
-// Enrol is the request of a machine to join an environment. It is signed with the key of the enrolment token.
+// Enroll is the request of a machine to join an environment. It is signed with the key of the enrollment token.
 // Proof is a signature with the agent's key over the token's id, the agent's id, Name and SealingKey: it shows that
 // the sender holds the key, and prevents other holders of the token from replacing these.
-type Enrol struct {
+type Enroll struct {
 	Token      string            `json:"token"`      // id of the token
 	Agent      string            `json:"agent"`      // AgentID(Key)
 	Key        ed25519.PublicKey `json:"key"`        // the agent's
@@ -236,11 +236,11 @@ type Enrol struct {
 	Facts      map[string]string `json:"facts,omitempty"`
 	Inventory  json.RawMessage   `json:"inventory,omitempty"` // the document of CommandFacts
 	ReplyTo    string            `json:"replyTo"`             // queue for the Welcome or the Refusal
-	Again      bool              `json:"again,omitempty"`     // enrol nothing, only answer whether the agent was deleted and its machine may enrol again
+	Again      bool              `json:"again,omitempty"`     // enroll nothing, only answer whether the agent was deleted and its machine may enroll again
 	At         time.Time         `json:"at"`
 }
 
-// Welcome accepts an enrolment. Repeating the enrolment returns the same Welcome.
+// Welcome accepts an enrollment. Repeating the enrollment returns the same Welcome.
 type Welcome struct {
 	Agent        string `json:"agent"`
 	OrgID        string `json:"orgId"`
@@ -250,18 +250,18 @@ type Welcome struct {
 	Epoch        uint64 `json:"epoch"`
 }
 
-// Refusal rejects an enrolment. Reason is for the person at the machine and says what to do.
+// Refusal rejects an enrollment. Reason is for the person at the machine and says what to do.
 type Refusal struct {
 	Agent   string `json:"agent"`
 	Reason  string `json:"reason"`
-	Deleted bool   `json:"deleted,omitempty"` // answers Enrol.Again: the machine may enrol with new keys
+	Deleted bool   `json:"deleted,omitempty"` // answers Enroll.Again: the machine may enroll with new keys
 	// NotYet means that the machine should ask again. Reason is then "" if the machine is on the waiting list.
 	NotYet bool `json:"notYet,omitempty"`
 }
 
 // Login is the signed statement that an agent sends as its AMQP password.
 type Login struct {
-	User    string    `json:"user"`    // AMQP user name: "agent.<agent id>" or "enrol.<token id>"
+	User    string    `json:"user"`    // AMQP user name: "agent.<agent id>" or "enroll.<token id>"
 	Counter uint64    `json:"counter"` // higher than in every earlier login
 	At      time.Time `json:"at"`
 }

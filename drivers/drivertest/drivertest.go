@@ -91,7 +91,7 @@ func Run(t *testing.T, s Subject) {
 }
 
 func (s Subject) describe(t T) {
-	if d := s.Driver.Describe(); d.Name == "" || d.Text == "" || d.EnrolWithin < 0 || d.StopWithin < 0 {
+	if d := s.Driver.Describe(); d.Name == "" || d.Text == "" || d.EnrollWithin < 0 || d.StopWithin < 0 {
 		t.Errorf("it describes itself as %+v", d)
 	}
 }

@@ -142,7 +142,7 @@ func (s *session) bootImage(ctx context.Context, spec drivers.Spec, l *launch) (
 		return im, drivers.Invalid(keyImage, "give the host a distribution whose setting has the id of an AMI, like ami-0123456789abcdef0")
 	}
 	r, err := s.do(ctx, "DescribeImages", form{"ImageId.1": id})
-	if err != nil || len(r.Images) == 0 || s.isNeighbours(r.Images[0]) {
+	if err != nil || len(r.Images) == 0 || s.isNeighbors(r.Images[0]) {
 		return im, s.missing(err, keyImage, "image", id)
 	}
 	switch im = r.Images[0]; {

@@ -56,7 +56,7 @@ func New() *Driver { return &Driver{} }
 func (*Driver) Describe() drivers.Description {
 	return drivers.Description{
 		Name: "EC2", Text: "instances of Amazon EC2",
-		Connection: keyAccess, EnrolWithin: 15 * time.Minute, StopWithin: 15 * time.Minute, ListEvery: 5 * time.Minute,
+		Connection: keyAccess, EnrollWithin: 15 * time.Minute, StopWithin: 15 * time.Minute, ListEvery: 5 * time.Minute,
 		AtCreate:     []string{keyRegion, keyZone, keyType, keyGroups, keyKeyPair, keySubnet, keySpot, keyCapacity},
 		PlatformOnly: []string{keyEndpoint},
 		Lacks:        []drivers.Action{drivers.Pause, drivers.Resume},

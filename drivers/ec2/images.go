@@ -27,8 +27,8 @@ type image struct {
 	Tags tags `xml:"tagSet>item"`
 }
 
-// isNeighbours reports whether Muster has made an image for another organization.
-func (s *session) isNeighbours(im image) bool {
+// isNeighbors reports whether Muster has made an image for another organization.
+func (s *session) isNeighbors(im image) bool {
 	organization := im.Tags.get(tagOrganization)
 	return organization != "" && organization != s.Owner.Organization
 }

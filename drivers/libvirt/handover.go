@@ -30,7 +30,7 @@ func (p *plan) usesSeed() bool {
 // handOver writes the token to the pool and refers to it in doc. The XML itself is no place for a secret.
 func (p *plan) handOver(ctx context.Context, doc *libvirtxml.Domain) error {
 	if !p.usesSeed() {
-		return p.pool.addCredentials(doc, p.part(partEnrol), map[string]string{
+		return p.pool.addCredentials(doc, p.part(partEnroll), map[string]string{
 			"muster.token": p.spec.Token, "muster.bus": strings.Join(p.spec.Bus, " "),
 		})
 	}
@@ -140,10 +140,10 @@ func (*Driver) CleanUp(ctx context.Context, c drivers.Call) error {
 		return s.deleteMachine(p)
 	}
 	// A container that reboots itself mounts its directory again, so that stays.
-	if exists, err := p.has(s.part(partEnrol + dirSuffix)); err != nil {
+	if exists, err := p.has(s.part(partEnroll + dirSuffix)); err != nil {
 		return err
 	} else if exists {
-		if err := p.emptyDir(s.part(partEnrol + dirSuffix)); err != nil {
+		if err := p.emptyDir(s.part(partEnroll + dirSuffix)); err != nil {
 			return err
 		}
 	}
@@ -157,16 +157,16 @@ func (*Driver) CleanUp(ctx context.Context, c drivers.Call) error {
 // the files to restore or migrate it. d may be nil.
 func (s *session) deleteToken(p *pool, d *domain) error {
 	if d == nil {
-		return p.deleteParts(partEnrol+"-", partSeed)
+		return p.deleteParts(partEnroll+"-", partSeed)
 	}
 	saved, err := s.isSaved(d)
 	if err != nil {
 		return err
 	}
 	if !saved && !d.active() {
-		return p.deleteParts(partEnrol+"-", partSeed)
+		return p.deleteParts(partEnroll+"-", partSeed)
 	}
-	volumes, err := p.parts(partEnrol+"-", partSeed)
+	volumes, err := p.parts(partEnroll+"-", partSeed)
 	names := map[string]bool{}
 	for _, v := range volumes {
 		names[v.Name] = true
@@ -178,7 +178,7 @@ func (s *session) deleteToken(p *pool, d *domain) error {
 		}
 	}
 	for _, file := range files {
-		if name := path.Base(file); name == s.part(partSeed) || strings.HasPrefix(name, s.part(partEnrol+"-")) {
+		if name := path.Base(file); name == s.part(partSeed) || strings.HasPrefix(name, s.part(partEnroll+"-")) {
 			names[name] = true
 		}
 	}
@@ -197,7 +197,7 @@ func (s *session) detachToken(p *pool, d *domain) error {
 	if err != nil {
 		return wrap("read the domain", err)
 	}
-	isCredential := func(path string) bool { return strings.HasPrefix(path, p.path(s.part(partEnrol))) }
+	isCredential := func(path string) bool { return strings.HasPrefix(path, p.path(s.part(partEnroll))) }
 	doc.SysInfo = slices.DeleteFunc(doc.SysInfo, func(info libvirtxml.DomainSysInfo) bool {
 		return info.FWCfg != nil && len(info.FWCfg.Entry) > 0 && isCredential(info.FWCfg.Entry[0].File)
 	})

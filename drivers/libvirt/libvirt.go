@@ -40,7 +40,7 @@ func New() *Driver { return &Driver{now: time.Now, copying: map[string]time.Time
 func (*Driver) Describe() drivers.Description {
 	return drivers.Description{
 		Name: "libvirt", Text: "virtual machines (KVM, QEMU) and containers (LXC) on a hypervisor with libvirt",
-		Connection: keyURL, EnrolWithin: 15 * time.Minute, InstallWithin: 90 * time.Minute, StopWithin: 5 * time.Minute,
+		Connection: keyURL, EnrollWithin: 15 * time.Minute, InstallWithin: 90 * time.Minute, StopWithin: 5 * time.Minute,
 		AtStart:  []string{keyMemory, keyCPUs, keyAutostart},
 		AtCreate: []string{keyURL, keyPool, keyNetwork, keyBridge, keyType, keyHandover, keyCapacity, keyArch, keyFirmware, keyMAC},
 	}

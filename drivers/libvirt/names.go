@@ -31,7 +31,7 @@ const (
 const (
 	partDisk   = "disk"
 	partSeed   = "seed"
-	partEnrol  = "credentials"
+	partEnroll = "credentials"
 	partReset  = "reset"
 	partKernel = "kernel"
 	partInitrd = "initrd"

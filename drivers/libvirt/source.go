@@ -69,7 +69,7 @@ func parseSource(d *drivers.Distribution) (source, error) {
 func (s source) checkBoot() (err error) {
 	for _, key := range slices.Sorted(maps.Keys(s.boot)) {
 		name := path.Base(path.Clean(s.boot[key]))
-		if _, ours := parseVolumeName(name); ours || isLoopName(name) || strings.Contains(s.boot[key], partEnrol+dirSuffix) {
+		if _, ours := parseVolumeName(name); ours || isLoopName(name) || strings.Contains(s.boot[key], partEnroll+dirSuffix) {
 			err = errors.Join(err, drivers.Invalid(key, "it names a volume of another machine or an image"))
 		}
 		// Exported templates do not escape these values.

@@ -4,5 +4,5 @@ package program
 
 import "os/exec"
 
-// isolate does nothing: a cancelled program is killed without its children.
+// isolate does nothing: a canceled program is killed without its children.
 func isolate(*exec.Cmd) {}

@@ -179,7 +179,7 @@ func (d *Driver) Full() drivers.Driver {
 // Describe implements drivers.Driver.
 func (d *Driver) Describe() drivers.Description {
 	about := drivers.Description{
-		Name: d.name, Text: d.about.Description, EnrolWithin: 15 * time.Minute, StopWithin: 15 * time.Minute, ListEvery: 5 * time.Minute,
+		Name: d.name, Text: d.about.Description, EnrollWithin: 15 * time.Minute, StopWithin: 15 * time.Minute, ListEvery: 5 * time.Minute,
 		Lacks: slices.DeleteFunc(allActions(), func(a drivers.Action) bool { return slices.Contains(d.about.Power, a) }),
 	}
 	for _, p := range d.about.Parameters {

@@ -129,7 +129,7 @@ func TestProgramRunsOnlyForOrganizationsThatMayUseIt(t *testing.T) {
 	}
 }
 
-func TestCancelledCallEndsTheChildrenOfItsProgram(t *testing.T) {
+func TestCanceledCallEndsTheChildrenOfItsProgram(t *testing.T) {
 	d, path := load(t, `sleep 600 >"$0.pipe"`)
 	if err := syscall.Mkfifo(path+".pipe", 0o600); err != nil {
 		t.Fatal(err)

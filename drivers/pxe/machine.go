@@ -12,12 +12,12 @@ import (
 	"github.com/muster-hq/muster/drivers/pxe/bmc"
 )
 
-// restartAfter is how long a machine may take from the installer's last report to the enrolment of its agent, before it is restarted.
+// restartAfter is how long a machine may take from the installer's last report to the enrollment of its agent, before it is restarted.
 // The installer still writes after that report, and the firmware of a server takes minutes.
 const restartAfter = 15 * time.Minute
 
-// stepEnrol is the step from the end of the installation until the agent enrols.
-const stepEnrol drivers.Step = "enrol"
+// stepEnroll is the step from the end of the installation until the agent enrolls.
+const stepEnroll drivers.Step = "enroll"
 
 // handle has the addresses of a machine, and what its BMC was asked for. A BMC does not show that afterwards.
 type handle struct {
@@ -109,7 +109,7 @@ func (d *Driver) startSystem(ctx context.Context, c drivers.Call, h handle) (dri
 	switch {
 	case err != nil:
 	case control == nil:
-		return h.preparing(stepEnrol, "the installer is done: restart the machine unless it restarts by itself"), nil
+		return h.preparing(stepEnroll, "the installer is done: restart the machine unless it restarts by itself"), nil
 	case h.Installed == 0:
 		err = setBoot(ctx, c, control, bmc.Disk)
 		h.Installed = d.now().Unix()
@@ -123,9 +123,9 @@ func (d *Driver) startSystem(ctx context.Context, c drivers.Call, h handle) (dri
 		return drivers.Machine{}, err
 	}
 	if h.Restarted {
-		return h.preparing(stepEnrol, "the agent did not enrol after the installation, so the BMC has restarted the machine from its disk"), nil
+		return h.preparing(stepEnroll, "the agent did not enroll after the installation, so the BMC has restarted the machine from its disk"), nil
 	}
-	return h.preparing(stepEnrol, "the installer is done; the machine restarts from its disk"), nil
+	return h.preparing(stepEnroll, "the installer is done; the machine restarts from its disk"), nil
 }
 
 func setBoot(ctx context.Context, c drivers.Call, control *bmc.BMC, device bmc.Device) error {

@@ -45,7 +45,7 @@ func New() *Driver { return &Driver{now: time.Now} }
 func (*Driver) Describe() drivers.Description {
 	return drivers.Description{
 		Name: "PXE", Text: "physical machines that boot from the network",
-		EnrolWithin: 90 * time.Minute, StopWithin: 10 * time.Minute, ListEvery: 5 * time.Minute,
+		EnrollWithin: 90 * time.Minute, StopWithin: 10 * time.Minute, ListEvery: 5 * time.Minute,
 		AtCreate: []string{keyMAC},
 		Lacks:    []drivers.Action{drivers.Pause, drivers.Resume},
 	}

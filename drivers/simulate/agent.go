@@ -56,7 +56,7 @@ func (d *Driver) halt(m *machine) {
 	}
 }
 
-// runAgent enrols an agent if necessary, and runs it until ctx ends, like muster-agent does.
+// runAgent enrolls an agent if necessary, and runs it until ctx ends, like muster-agent does.
 func (d *Driver) runAgent(ctx context.Context, dir, token string, facts map[string]string, log *slog.Logger) error {
 	state, err := agent.OpenState(filepath.Join(dir, "state"))
 	if err != nil {
@@ -70,11 +70,11 @@ func (d *Driver) runAgent(ctx context.Context, dir, token string, facts map[stri
 	defer closeAll()
 	machine := newInventoryMachine(facts, all)
 	if state.Identity == nil {
-		t, err := wire.ParseEnrolToken(token)
+		t, err := wire.ParseEnrollToken(token)
 		if err != nil {
 			return err
 		}
-		if err := agent.Enrol(ctx, state, agent.EnrolOptions{Log: log, URLs: d.o.URLs, Token: t, Name: facts["hostname"], Facts: facts, Inventory: machine.Facts()}); err != nil {
+		if err := agent.Enroll(ctx, state, agent.EnrollOptions{Log: log, URLs: d.o.URLs, Token: t, Name: facts["hostname"], Facts: facts, Inventory: machine.Facts()}); err != nil {
 			if ctx.Err() != nil {
 				return nil
 			}

@@ -159,7 +159,7 @@ func (d *Driver) machine(key string) *machine {
 
 // Describe implements drivers.Driver.
 func (d *Driver) Describe() drivers.Description {
-	return drivers.Description{Name: "Simulation", Text: "machines that are agents in this process", EnrolWithin: 10 * time.Minute, StopWithin: time.Minute}
+	return drivers.Description{Name: "Simulation", Text: "machines that are agents in this process", EnrollWithin: 10 * time.Minute, StopWithin: time.Minute}
 }
 
 // dirOf returns the directory of a machine. It hashes the key, which may not be a safe file name.

@@ -56,7 +56,7 @@ func TestMachinesOutliveTheProcess(t *testing.T) {
 		found, _ := filepath.Glob(filepath.Join(dir, "*", "state", "identity.json"))
 		return len(found) > 0
 	}
-	poll.Until(t, "the machine's agent to enrol", enrolled)
+	poll.Until(t, "the machine's agent to enroll", enrolled)
 	first.Close()
 	second := open(t, o, dir)
 	for key, want := range map[string]drivers.State{"on": drivers.Running, "off": drivers.Stopped} {
@@ -87,7 +87,7 @@ func TestNewFailsOnDamagedRecord(t *testing.T) {
 	}
 }
 
-func TestCancelledCreateCreatesNothing(t *testing.T) {
+func TestCanceledCreateCreatesNothing(t *testing.T) {
 	o := agenttest.Start(t)
 	d := open(t, o, t.TempDir())
 	ctx, cancel := context.WithTimeout(t.Context(), time.Nanosecond)

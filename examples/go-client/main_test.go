@@ -32,11 +32,11 @@ func startSite(t *testing.T) (s *site.Site, file string) {
 	check(t, err)
 	_, err = c.CreateEnvironment(ctx, s.Org, model.Environment{Name: s.Env, Settings: []model.Setting{{Key: "name", Value: model.ToJSON("world")}}})
 	check(t, err)
-	token, err := s.EnrolToken(ctx, 1)
+	token, err := s.EnrollToken(ctx, 1)
 	check(t, err)
 	_, err = s.StartAgent(site.AgentConfig{Host: "web1", TokenFile: token, Root: root})
 	check(t, err)
-	poll.Until(t, "the enrolment of web1", func() bool {
+	poll.Until(t, "the enrollment of web1", func() bool {
 		_, err := c.GetMachine(ctx, s.Org, s.Env, "web1")
 		return err == nil
 	})

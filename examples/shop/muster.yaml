@@ -1,9 +1,9 @@
 # nginx on any number of hosts, HAProxy before them, and an administrator on all.
 #
 #   muster apply -f examples/shop --wait
-#   muster enrol-token create -O acme -E Prod --label role=lb                 # paste its line on the balancer,
-#   muster enrol-token create -O acme -E Prod --label role=web --host web1    # this one on web1,
-#   muster enrol-token create -O acme -E Prod --label role=web                # and this one on the other web servers
+#   muster enroll-token create -O acme -E Prod --label role=lb                 # paste its line on the balancer,
+#   muster enroll-token create -O acme -E Prod --label role=web --host web1    # this one on web1,
+#   muster enroll-token create -O acme -E Prod --label role=web                # and this one on the other web servers
 site: shop
 organization: acme
 library: [base, nginx, haproxy]

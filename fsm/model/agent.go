@@ -127,13 +127,13 @@ func (m *AlertMark) Parent() (table, key string) { return "agent", m.AgentID }
 // AlertMarksOf returns the range of an agent's alert marks.
 func AlertMarksOf(agentID string) string { return "agent/" + agentID }
 
-// EnrolToken is the row of a token that lets machines enrol in one environment. It contains only the public key of the token.
-type EnrolToken struct {
+// EnrollToken is the row of a token that lets machines enroll in one environment. It contains only the public key of the token.
+type EnrollToken struct {
 	ID        string    `json:"id"`
 	OrgID     string    `json:"orgId"`
 	EnvID     string    `json:"envId"`
 	PublicKey []byte    `json:"publicKey"` // Ed25519
-	Uses      int       `json:"uses"`      // how many agents may enrol with it; 0: any number
+	Uses      int       `json:"uses"`      // how many agents may enroll with it; 0: any number
 	Used      int       `json:"used"`
 	Expires   time.Time `json:"expires,omitzero"` // zero: never
 	Created   time.Time `json:"created"`
@@ -147,20 +147,20 @@ type EnrolToken struct {
 	InstanceID string `json:"instanceId,omitempty"` // that machine; "": the host has none yet
 }
 
-// Table names the table of enrolment tokens.
-func (*EnrolToken) Table() string { return "enroltoken" }
+// Table names the table of enrollment tokens.
+func (*EnrollToken) Table() string { return "enrolltoken" }
 
 // Key returns the token's id.
-func (t *EnrolToken) Key() string { return t.ID }
+func (t *EnrollToken) Key() string { return t.ID }
 
 // Ranges returns the tokens of the environment.
-func (t *EnrolToken) Ranges() []string { return []string{EnrolTokensOf(t.EnvID)} }
+func (t *EnrollToken) Ranges() []string { return []string{EnrollTokensOf(t.EnvID)} }
 
 // Parent returns the environment.
-func (t *EnrolToken) Parent() (table, key string) { return "environment", t.EnvID }
+func (t *EnrollToken) Parent() (table, key string) { return "environment", t.EnvID }
 
-// EnrolTokensOf returns the range of an environment's enrolment tokens.
-func EnrolTokensOf(envID string) string { return ObjectsOf(envID) }
+// EnrollTokensOf returns the range of an environment's enrollment tokens.
+func EnrollTokensOf(envID string) string { return ObjectsOf(envID) }
 
 // OrgKey is the row of the keys with which an organization talks to its agents. All but Public is secret: never shown, logged or exported.
 type OrgKey struct {

@@ -114,13 +114,13 @@ type Change struct {
 	Order       string       `json:"order,omitempty"` // id of its order, if any
 	Epoch       uint64       `json:"epoch,omitempty"` // in which it was created
 	Done        bool         `json:"done,omitempty"`
-	Rollout     string       `json:"rollout,omitempty"`   // key of its rollout, or else of its deferred plan
-	Held        bool         `json:"held,omitempty"`      // it waits for its wave, and so do all later changes of the host
-	Retries     string       `json:"retries,omitempty"`   // id of the change whose failed tasks it repeats
-	Cancelled   bool         `json:"cancelled,omitempty"` // cancellation was requested; the agent may not know yet
-	Secrets     []Owner      `json:"secrets,omitempty"`   // owners of the secrets that files of the host had read when it was planned
-	Warnings    []string     `json:"warnings,omitempty"`  // about resources that other applications describe differently
-	Keys        []string     `json:"keys,omitempty"`      // what its write changed: keys of settings, and KeyResource with resources
+	Rollout     string       `json:"rollout,omitempty"`  // key of its rollout, or else of its deferred plan
+	Held        bool         `json:"held,omitempty"`     // it waits for its wave, and so do all later changes of the host
+	Retries     string       `json:"retries,omitempty"`  // id of the change whose failed tasks it repeats
+	Canceled    bool         `json:"canceled,omitempty"` // cancellation was requested; the agent may not know yet
+	Secrets     []Owner      `json:"secrets,omitempty"`  // owners of the secrets that files of the host had read when it was planned
+	Warnings    []string     `json:"warnings,omitempty"` // about resources that other applications describe differently
+	Keys        []string     `json:"keys,omitempty"`     // what its write changed: keys of settings, and KeyResource with resources
 	Cause       Cause        `json:"cause,omitzero"`
 	Started     time.Time    `json:"started,omitzero"` // when its order was created
 	Ended       time.Time    `json:"ended,omitzero"`

@@ -80,15 +80,15 @@ type ChangeView struct {
 	Ended        string     `json:"ended,omitempty"`
 	Rollout      string     `json:"rollout,omitempty"` // id of its rollout
 	Actor        string     `json:"actor,omitempty"`
-	Cause        string     `json:"cause,omitempty"`     // the message of the audit record of the request that caused it
-	Request      string     `json:"request,omitempty"`   // id of this request, as in the audit record
-	From         Cause      `json:"-"`                   // from which Cause and Request are set for callers who may see them
-	Done         bool       `json:"done"`                // all its tasks have ended
-	Waiting      string     `json:"waiting,omitempty"`   // while it is open: why it is not done yet
-	Cancelled    bool       `json:"cancelled,omitempty"` // while it is open: it ends as soon as the agent knows
-	Warnings     []string   `json:"warnings,omitempty"`  // about resources that other applications describe differently
-	Tasks        []TaskView `json:"tasks"`               // in the order in which they run
-	Abridged     bool       `json:"abridged,omitempty"`  // in a long list: Tasks has only the first failed and the first pending task
+	Cause        string     `json:"cause,omitempty"`    // the message of the audit record of the request that caused it
+	Request      string     `json:"request,omitempty"`  // id of this request, as in the audit record
+	From         Cause      `json:"-"`                  // from which Cause and Request are set for callers who may see them
+	Done         bool       `json:"done"`               // all its tasks have ended
+	Waiting      string     `json:"waiting,omitempty"`  // while it is open: why it is not done yet
+	Canceled     bool       `json:"canceled,omitempty"` // while it is open: it ends as soon as the agent knows
+	Warnings     []string   `json:"warnings,omitempty"` // about resources that other applications describe differently
+	Tasks        []TaskView `json:"tasks"`              // in the order in which they run
+	Abridged     bool       `json:"abridged,omitempty"` // in a long list: Tasks has only the first failed and the first pending task
 }
 
 // Pending reports whether a task is not done yet.

@@ -107,7 +107,7 @@ type ExecutionSpec struct {
 	Limit   time.Duration   `json:"limit"`             // how long it may run
 	Expires time.Duration   `json:"expires"`           // how long the agent has to begin it, and to report after Limit
 
-	BeginsTurn bool `json:"beginsTurn,omitempty"` // it does not begin while its rollout is paused or cancelled
+	BeginsTurn bool `json:"beginsTurn,omitempty"` // it does not begin while its rollout is paused or canceled
 	EndsTurn   bool `json:"endsTurn,omitempty"`   // its result is that of the host
 }
 
@@ -129,7 +129,7 @@ type ExecutionRow struct {
 	Done       bool      `json:"done,omitempty"`
 	Ended      time.Time `json:"ended,omitzero"`
 	Failure    string    `json:"failure,omitempty"` // "" after a success; it contains no output
-	Cancelled  bool      `json:"cancelled,omitempty"`
+	Canceled   bool      `json:"canceled,omitempty"`
 	ExitStatus *int      `json:"exitStatus,omitempty"`
 	Output     string    `json:"output,omitempty"`     // digest of the masked and escaped output
 	OutputSize int       `json:"outputSize,omitempty"` // in bytes; it stays when the output is deleted

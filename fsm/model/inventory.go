@@ -144,7 +144,7 @@ const OpenRuns = "open"
 const (
 	RunOpen       = "open"
 	RunDone       = "done"
-	RunCancelled  = "cancelled"
+	RunCanceled   = "canceled"
 	RunExpired    = "expired"
 	RunSuperseded = "superseded" // a later run asks the same of the hosts that were offline
 )

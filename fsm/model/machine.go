@@ -20,7 +20,7 @@ const (
 	ActionStop    MachineAction = "stop" // an orderly shutdown
 	ActionOff     MachineAction = "off"
 	ActionReboot  MachineAction = "reboot"
-	ActionCleanUp MachineAction = "clean_up" // remove token and seed after the enrolment
+	ActionCleanUp MachineAction = "clean_up" // remove token and seed after the enrollment
 	ActionImage   MachineAction = "create_image"
 	ActionAttach  MachineAction = "attach" // connect an existing machine
 )
@@ -30,10 +30,10 @@ type MachineStep string
 
 // The steps. A step is repeated until the driver's result is committed.
 const (
-	StepCheck MachineStep = "check" // get the handle; nothing exists on the platform yet
-	StepCall  MachineStep = "call"  // call the driver
-	StepBoot  MachineStep = "boot"  // wait until the machine is in the expected state
-	StepEnrol MachineStep = "enrol" // wait until the machine's agent enrols
+	StepCheck  MachineStep = "check"  // get the handle; nothing exists on the platform yet
+	StepCall   MachineStep = "call"   // call the driver
+	StepBoot   MachineStep = "boot"   // wait until the machine is in the expected state
+	StepEnroll MachineStep = "enroll" // wait until the machine's agent enrolls
 )
 
 // MachineWork is the row of a driver's work on a machine (design section 9). A machine has at most one. The destruction of a
@@ -113,7 +113,7 @@ func (w *MachineWork) Ranges() []string {
 	return append(rs, OpenMachineWork)
 }
 
-// Provisions reports whether the work ends with the enrolment of an agent.
+// Provisions reports whether the work ends with the enrollment of an agent.
 func (w *MachineWork) Provisions() bool { return w.Do == ActionCreate || w.Do == ActionAttach }
 
 // Blocks reports whether other work on the machine has to wait. Cleaning up gives way, and is repeated afterwards.

@@ -7,12 +7,12 @@ type StepResult string
 
 // The results of a step.
 const (
-	StepRunning   StepResult = "running"
-	StepDone      StepResult = "done"
-	StepFailed    StepResult = "failed"
-	StepCancelled StepResult = "cancelled"
-	StepNote      StepResult = "note" // an event without duration
-	StepWarning   StepResult = "warning"
+	StepRunning  StepResult = "running"
+	StepDone     StepResult = "done"
+	StepFailed   StepResult = "failed"
+	StepCanceled StepResult = "canceled"
+	StepNote     StepResult = "note" // an event without duration
+	StepWarning  StepResult = "warning"
 )
 
 // MachineEntry is a step or an event in the timeline of a host's machines. Not in the contract.

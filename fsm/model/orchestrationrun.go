@@ -74,7 +74,7 @@ type RunStatus string
 const (
 	RunRunning RunStatus = "RUNNING" // also while it waits
 	RunPaused  RunStatus = "PAUSED"
-	RunError   RunStatus = "ERROR"   // failed or cancelled
+	RunError   RunStatus = "ERROR"   // failed or canceled
 	RunStopped RunStatus = "STOPPED" // done
 	RunWaiting RunStatus = "WAITING" // only of a part of a run, before its turn
 )

@@ -134,7 +134,7 @@ type PipelineRunRow struct {
 
 	At      int          `json:"at,omitempty"` // index of the step whose turn it is
 	Paused  bool         `json:"paused,omitempty"`
-	Outcome RolloutState `json:"outcome,omitempty"` // succeeded or cancelled; "" while it is open, also after a failure
+	Outcome RolloutState `json:"outcome,omitempty"` // succeeded or canceled; "" while it is open, also after a failure
 	Ended   time.Time    `json:"ended,omitzero"`
 }
 

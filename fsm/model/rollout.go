@@ -15,7 +15,7 @@ const (
 	RolloutRunning   RolloutState = "running"
 	RolloutSucceeded RolloutState = "succeeded"
 	RolloutFailed    RolloutState = "failed"
-	RolloutCancelled RolloutState = "cancelled"
+	RolloutCanceled  RolloutState = "canceled"
 
 	// Only of hosts.
 	RolloutPending RolloutState = "pending"
@@ -72,9 +72,9 @@ type RolloutRow struct {
 	Carries    []string `json:"carries,omitempty"` // ids of other rollouts whose edits it takes to hosts
 
 	Active   bool         `json:"active,omitempty"`   // the leader has work to do for it
-	Halt     RolloutState `json:"halt,omitempty"`     // paused, stopped, or cancelled until the remaining hosts are
+	Halt     RolloutState `json:"halt,omitempty"`     // paused, stopped, or canceled until the remaining hosts are
 	Reason   string       `json:"reason,omitempty"`   // why it stopped
-	Outcome  RolloutState `json:"outcome,omitempty"`  // cancelled, reverted or replaced; otherwise its hosts decide
+	Outcome  RolloutState `json:"outcome,omitempty"`  // canceled, reverted or replaced; otherwise its hosts decide
 	Wave     int          `json:"wave,omitempty"`     // number of the current wave, from 1
 	WaveSize int          `json:"waveSize,omitempty"` // hosts in it
 	Accepted int          `json:"accepted,omitempty"` // failures up to this wave no longer stop it
@@ -90,10 +90,10 @@ func (r *RolloutRow) InWaves() bool { return r.Waves != Waves{} }
 // WavesIn returns the waves for the hosts of an environment.
 func (r *RolloutRow) WavesIn(envID string) Waves { return cmp.Or(r.Environments[envID], r.Waves) }
 
-// HaltIn returns Halt as it counts in an epoch. A restore pauses all rollouts, since they may have been cancelled or reverted after the
+// HaltIn returns Halt as it counts in an epoch. A restore pauses all rollouts, since they may have been canceled or reverted after the
 // snapshot.
 func (r *RolloutRow) HaltIn(epoch uint64) RolloutState {
-	if r.Epoch < epoch && r.Halt != RolloutCancelled {
+	if r.Epoch < epoch && r.Halt != RolloutCanceled {
 		return RolloutPaused
 	}
 	return r.Halt
@@ -242,7 +242,7 @@ type RolloutCounts struct {
 	Running   int `json:"running"`   // hosts whose changes run
 	Succeeded int `json:"succeeded"` // hosts whose changes succeeded
 	Failed    int `json:"failed"`    // hosts with a failed change
-	Cancelled int `json:"cancelled"` // hosts whose changes were cancelled
+	Canceled  int `json:"canceled"`  // hosts whose changes were canceled
 	Skipped   int `json:"skipped"`   // hosts that were left out
 }
 
@@ -258,7 +258,7 @@ type RolloutHost struct {
 	Changes     []int        `json:"changes"`        // numbers of its changes
 	Step        string       `json:"step,omitempty"` // the running or failed one
 	Error       string       `json:"error,omitempty"`
-	Reason      string       `json:"reason,omitempty"` // why it waits, or was skipped or cancelled
+	Reason      string       `json:"reason,omitempty"` // why it waits, or was skipped or canceled
 	Check       CheckState   `json:"check,omitempty"`  // of the rollout's check and soak
 
 	Packages []PackageChange `json:"packages,omitempty"` // that it was to upgrade, and their dependencies

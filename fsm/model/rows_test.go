@@ -61,7 +61,7 @@ func rows(org, env, host, id, name string) []row {
 		&model.AgentSync{AgentID: id},
 		&model.Presence{AgentID: id},
 		&model.AlertMark{AgentID: id, Resource: "R"},
-		&model.EnrolToken{ID: id, OrgID: org, EnvID: env},
+		&model.EnrollToken{ID: id, OrgID: org, EnvID: env},
 		&model.DiscoveryRow{OrgID: org, EnvID: env, TokenID: "T" + id},
 		&model.OrgKey{OrgID: org},
 		&model.Order{ID: id, OrgID: org, HostID: host, AgentID: "G" + id},

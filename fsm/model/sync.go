@@ -52,11 +52,11 @@ type AppliedRow struct {
 	Secrets string `json:"secrets,omitempty"`
 	// Expansions has the digests of the last expansions of applications that cannot be expanded any more, by the id of their context.
 	Expansions map[string]string `json:"expansions,omitempty"`
-	// Withdrawn has the edits that are in the description, although their rollouts were cancelled before this host's turn.
+	// Withdrawn has the edits that are in the description, although their rollouts were canceled before this host's turn.
 	Withdrawn []Withdrawn `json:"withdrawn,omitempty"`
 }
 
-// Withdrawn is a cancelled change of a rollout. A later change of the same application may contain its edit.
+// Withdrawn is a canceled change of a rollout. A later change of the same application may contain its edit.
 type Withdrawn struct {
 	Rollout string   `json:"rollout"`        // id
 	AppID   string   `json:"appId"`          // "": unknown

@@ -13,7 +13,7 @@ func TestUnusedPartsOfADocumentAreNamed(t *testing.T) {
 		doc, want string
 	}{
 		{host, `{"name": "a", "descriptoin": "x"}`, `there is no field "descriptoin": is "description" meant?`},
-		{host, `{"name": "a", "colour": "red"}`, `there is no field "colour": remove it, or use one of name, description,`},
+		{host, `{"name": "a", "color": "red"}`, `there is no field "color": remove it, or use one of name, description,`},
 		{host, `{"name": 3, "settings": {"a": 1}, "applications": null, "labels": {"any": "x"}}`, ""},
 		{app, `{"users": [{"name": "a"}, {"name": "b", "state": "absent"}]}`, `users[1]: there is no field "state"`},
 		{app, `{"files": ["old", {"template": {"delimitr": {}}}]}`, `files[1].template: there is no field "delimitr": is "delimiter" meant?`},

@@ -286,15 +286,15 @@ func TestInvalidLogRecordsAreRefused(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	update(t, db, appendTo("l", "x"))
-	if _, err := new(state.LogCompactor).Compact(ctx, cancelled{ctx}, db.Local(), func(string) state.LogRetention { return state.LogRetention{Delete: true} }); !errors.Is(err, context.Canceled) {
+	if _, err := new(state.LogCompactor).Compact(ctx, canceled{ctx}, db.Local(), func(string) state.LogRetention { return state.LogRetention{Delete: true} }); !errors.Is(err, context.Canceled) {
 		t.Errorf("a store that fails: %v", err)
 	}
 }
 
-// cancelled is a store whose context has ended.
-type cancelled struct{ ctx context.Context }
+// canceled is a store whose context has ended.
+type canceled struct{ ctx context.Context }
 
-func (c cancelled) Update(context.Context, func(tx *state.Tx) error) error { return c.ctx.Err() }
+func (c canceled) Update(context.Context, func(tx *state.Tx) error) error { return c.ctx.Err() }
 
 // TestIncompressibleLogs: records without repetition are stored as compressed ones in commits that are not too large.
 func TestIncompressibleLogs(t *testing.T) {

@@ -104,7 +104,7 @@ func (e *exprParser) binaryOp() string {
 		return t.text
 	}
 	if t.kind == tokName && !t.quoted {
-		if op := normalise(t.text); op != t.text {
+		if op := normalize(t.text); op != t.text {
 			return op
 		}
 	}

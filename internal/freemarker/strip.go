@@ -182,7 +182,7 @@ func (e *element) heeds(before bool) bool {
 	return strings.ContainsFunc(text, func(c rune) bool { return !javaSpace(c) })
 }
 
-// ignorable says that e is left out of the tree, given its neighbours.
+// ignorable says that e is left out of the tree, given its neighbors.
 func (e *element) ignorable(on bool, before, after *element) bool {
 	switch e.kind {
 	case elTrim:

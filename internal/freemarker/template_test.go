@@ -112,7 +112,7 @@ func TestLimits(t *testing.T) {
 	}
 }
 
-func TestCancelledContextEnds(t *testing.T) {
+func TestCanceledContextEnds(t *testing.T) {
 	tmpl, err := Parse("t", "<#list 1..2000000000 as i></#list>", Options{})
 	if err != nil {
 		t.Fatal(err)

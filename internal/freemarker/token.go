@@ -14,7 +14,7 @@ const (
 	tokNumber
 	tokText  // a quoted text
 	tokRaw   // r'...': never has ${} inside
-	tokOp    // an operator or bracket, normalised: &gt; and gt are ">"
+	tokOp    // an operator or bracket, normalized: &gt; and gt are ">"
 	tokEnd   // the end of the tag or interpolation
 	tokError // the lexer gave up here; err says why
 )
@@ -93,7 +93,7 @@ func operatorAt(text string) string {
 	return ""
 }
 
-func normalise(op string) string {
+func normalize(op string) string {
 	switch op {
 	case "&amp;&amp;", "&":
 		return "&&"
@@ -230,7 +230,7 @@ func (l *exprLexer) operator(op string) token {
 		l.nest = l.nest[:len(l.nest)-1]
 	}
 	l.pos += len(op)
-	return token{kind: tokOp, text: normalise(op)}
+	return token{kind: tokOp, text: normalize(op)}
 }
 
 func unclosed(nest []byte) string {

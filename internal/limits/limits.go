@@ -29,7 +29,7 @@ type Limits struct {
 	// The embedded broker.
 	Connections         int     // logged in; an organization may use as many as are left
 	ConnectionsPerAgent int     // logged in
-	ConnectionsPerToken int     // of machines that enrol with one token
+	ConnectionsPerToken int     // of machines that enroll with one token
 	SilentConnections   int     // not logged in yet; an address may use as many as are left, then its oldest ends. As many may wait to log in
 	LoginsPerSecond     float64 // begun; organizations take turns, and in each of them addresses do
 	LoginsPerUser       float64 // per second, of one user from one address

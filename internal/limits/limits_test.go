@@ -88,7 +88,7 @@ func TestPartyIsLimited(t *testing.T) {
 	})
 }
 
-func TestCancelledRequestTakesNoSlot(t *testing.T) {
+func TestCanceledRequestTakesNoSlot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		turns := limits.NewTurns(1, 1, 5)
 		release, _ := turns.Acquire(t.Context(), "a")

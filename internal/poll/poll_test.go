@@ -34,11 +34,11 @@ func TestWaitEndsOnSuccessLimitOrPermanentError(t *testing.T) {
 	}
 }
 
-func TestWaitEndsWhenContextIsCancelled(t *testing.T) {
+func TestWaitEndsWhenContextIsCanceled(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if poll.Wait(ctx, "it", time.Hour, func(context.Context) (bool, error) { return false, nil }) == nil {
-		t.Error("no error after the context was cancelled")
+		t.Error("no error after the context was canceled")
 	}
 }
 

@@ -17,7 +17,7 @@
 # * The test's guest may not set the clock, so the test shows only that chrony runs and asks the stated servers.
 format: 2
 name: base
-description: Administrators with SSH keys and sudo, removed accounts, time zone, time synchronisation and packages
+description: Administrators with SSH keys and sudo, removed accounts, time zone, time synchronization and packages
 compatibility: [{type: debian, version: "12"}]
 parameters:
   - key: base_admins

@@ -7,7 +7,7 @@
 # ```
 #
 # Without settings, only SSH and ping reach the machine. Outgoing and established connections, the loopback interface, DHCP and IPv6
-# neighbour discovery pass. Then the first match decides: blocked sources, SSH, `firewall_rules`, and the other parameters.
+# neighbor discovery pass. Then the first match decides: blocked sources, SSH, `firewall_rules`, and the other parameters.
 #
 # * The rules are one set of the [collection `firewall`](../collections/firewall.md), so other applications can open their own ports.
 #   The tables of Docker and fail2ban stay. Do not enable `nftables.service`: Debian's configuration for it deletes all tables.

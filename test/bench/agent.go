@@ -98,7 +98,7 @@ func startHost(ctx context.Context, r *run, s *site.Site, name string, count, ap
 	if err := h.upload(ctx, s, applications); err != nil {
 		return nil, fmt.Errorf("upload: %w", err)
 	}
-	token, err := s.EnrolToken(ctx, 1)
+	token, err := s.EnrollToken(ctx, 1)
 	if err != nil {
 		return nil, err
 	}

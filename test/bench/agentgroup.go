@@ -16,8 +16,8 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 )
 
-// enrolmentsAtOnce is how many agents of a group enrol at the same time.
-const enrolmentsAtOnce = 16
+// enrollmentsAtOnce is how many agents of a group enroll at the same time.
+const enrollmentsAtOnce = 16
 
 // agentGroup is a child process with agents whose collections do nothing. It counts what happens to them.
 type agentGroup struct {
@@ -26,13 +26,13 @@ type agentGroup struct {
 	machines []*idleMachine
 }
 
-// groupArgs are the arguments of "start", and enrolArgs those of "enrol".
+// groupArgs are the arguments of "start", and enrollArgs those of "enroll".
 type (
 	groupArgs struct {
 		Dir  string
 		URLs []string
 	}
-	enrolArgs struct {
+	enrollArgs struct {
 		Token        string
 		First, Count int
 	}
@@ -68,12 +68,12 @@ func newAgentGroup(_ context.Context, args json.RawMessage) (part, error) {
 
 func (g *agentGroup) do(ctx context.Context, what string, args json.RawMessage) (any, error) {
 	switch what {
-	case "enrol":
-		a, err := decode[enrolArgs](args)
+	case "enroll":
+		a, err := decode[enrollArgs](args)
 		if err != nil {
 			return nil, err
 		}
-		return nil, g.enrol(ctx, a)
+		return nil, g.enroll(ctx, a)
 	case "count", "reset":
 		all := agentCounts{Lost: map[string]int{}}
 		for _, m := range g.machines {
@@ -87,14 +87,14 @@ func (g *agentGroup) do(ctx context.Context, what string, args json.RawMessage) 
 // close does nothing, since the agents end with the process.
 func (*agentGroup) close() error { return nil }
 
-// enrol starts agents. They begin at different nodes, as they do behind a load balancer.
-func (g *agentGroup) enrol(ctx context.Context, a enrolArgs) error {
-	token, err := wire.ParseEnrolToken(a.Token)
+// enroll starts agents. They begin at different nodes, as they do behind a load balancer.
+func (g *agentGroup) enroll(ctx context.Context, a enrollArgs) error {
+	token, err := wire.ParseEnrollToken(a.Token)
 	if err != nil {
 		return err
 	}
 	var starting errgroup.Group
-	starting.SetLimit(enrolmentsAtOnce)
+	starting.SetLimit(enrollmentsAtOnce)
 	for i := a.First; i < a.First+a.Count; i++ {
 		m, first := &idleMachine{lost: map[string]int{}}, i%len(g.urls)
 		g.machines = append(g.machines, m)
@@ -110,7 +110,7 @@ func (g *agentGroup) enrol(ctx context.Context, a enrolArgs) error {
 // idleMachine counts what one agent does.
 type idleMachine struct {
 	mu                     sync.Mutex
-	address                string // that was dialled last
+	address                string // that was dialed last
 	file                   string // its attributes
 	connected              bool
 	lost                   map[string]int

@@ -32,9 +32,9 @@ const (
 
 const (
 	agentsPerGroup = 2500 // each has three open files
-	agentsPerBatch = 125  // enrol with one token
-	// enrolFor is the time after which no more agents enrol, so that a slow machine still has results.
-	enrolFor = 150 * time.Second
+	agentsPerBatch = 125  // enroll with one token
+	// enrollFor is the time after which no more agents enroll, so that a slow machine still has results.
+	enrollFor = 150 * time.Second
 	// stepLimit bounds each wait.
 	stepLimit = 150 * time.Second
 	returnBar = 120 // seconds
@@ -96,7 +96,7 @@ func (c *crowd) result(row Row, note string, args ...any) {
 	c.add(row)
 }
 
-// setUp enrols agents whose hosts have an application with a file and a service.
+// setUp enrolls agents whose hosts have an application with a file and a service.
 func (c *crowd) setUp(ctx context.Context, states string, wanted int) error {
 	password, err := os.ReadFile(c.site.AdminPasswordFile())
 	if err != nil {
@@ -131,8 +131,8 @@ func (c *crowd) setUp(ctx context.Context, states string, wanted int) error {
 		c.groups = append(c.groups, group)
 	}
 	began := time.Now()
-	if err := c.enrol(ctx, wanted); err != nil {
-		return fmt.Errorf("enrol the agents: %w", err)
+	if err := c.enroll(ctx, wanted); err != nil {
+		return fmt.Errorf("enroll the agents: %w", err)
 	}
 	if _, err := c.waitUntil(ctx, "all agents are connected and idle", c.idle); err != nil {
 		c.log("the nodes are not idle, so the next result is too high: %v", err)
@@ -141,9 +141,9 @@ func (c *crowd) setUp(ctx context.Context, states string, wanted int) error {
 	return ctx.Err()
 }
 
-// enrol enrols agents in all groups until there are as many as wanted, or enrolFor has passed.
-func (c *crowd) enrol(ctx context.Context, wanted int) error {
-	ctx, cancel := context.WithTimeout(ctx, enrolFor+stepLimit)
+// enroll enrolls agents in all groups until there are as many as wanted, or enrollFor has passed.
+func (c *crowd) enroll(ctx context.Context, wanted int) error {
+	ctx, cancel := context.WithTimeout(ctx, enrollFor+stepLimit)
 	defer cancel()
 	var enrolled atomic.Int64
 	var all errgroup.Group
@@ -151,14 +151,14 @@ func (c *crowd) enrol(ctx context.Context, wanted int) error {
 	for i, group := range c.groups {
 		end := min((i+1)*agentsPerGroup, wanted)
 		all.Go(func() error {
-			for first := i * agentsPerGroup; first < end && time.Since(began) < enrolFor; first += agentsPerBatch {
-				var token spec.EnrolToken
+			for first := i * agentsPerGroup; first < end && time.Since(began) < enrollFor; first += agentsPerBatch {
+				var token spec.EnrollToken
 				count := min(agentsPerBatch, end-first)
-				body := spec.EnrolTokenRequest{Uses: &count, Expires: "1h", Applications: []string{"web"}}
-				if err := c.admin.Call(ctx, client.Op{Name: "enroltokens.create", Params: in("env", fleetEnv), Body: body}, &token); err != nil {
+				body := spec.EnrollTokenRequest{Uses: &count, Expires: "1h", Applications: []string{"web"}}
+				if err := c.admin.Call(ctx, client.Op{Name: "enrolltokens.create", Params: in("env", fleetEnv), Body: body}, &token); err != nil {
 					return err
 				}
-				if err := group.call(ctx, "enrol", enrolArgs{token.Token, first, count}, nil); err != nil {
+				if err := group.call(ctx, "enroll", enrollArgs{token.Token, first, count}, nil); err != nil {
 					return err
 				}
 				if n := enrolled.Add(int64(count)); n%(4*agentsPerBatch) == 0 {

@@ -83,7 +83,7 @@ func BenchmarkCommandAgainstAnsible(b *testing.B) {
 	l.run("muster", "organization", "create", l.site.Org)
 	l.run("muster", "environment", "create", l.site.Env)
 	l.run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", filepath.Join(l.dir, "key"))
-	token, err := l.site.EnrolToken(b.Context(), *guestCount)
+	token, err := l.site.EnrollToken(b.Context(), *guestCount)
 	l.must(err)
 	var addresses string
 	for i := range *guestCount {

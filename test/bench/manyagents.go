@@ -19,7 +19,7 @@ import (
 	"github.com/muster-hq/muster/test/site"
 )
 
-// agentsPerToken keeps the enrolments below the rate of logins that one token may have.
+// agentsPerToken keeps the enrollments below the rate of logins that one token may have.
 const agentsPerToken = 20
 
 // manyAgents are real agents, all in this process. Their hosts are called agent-NUMBER.
@@ -29,7 +29,7 @@ type manyAgents struct {
 	cancel  context.CancelFunc
 }
 
-// startAgents enrols and starts agents that only run programs, in the environment of a site.
+// startAgents enrolls and starts agents that only run programs, in the environment of a site.
 func startAgents(ctx context.Context, r *run, s *site.Site, count int) (*manyAgents, error) {
 	machine, err := sys.New(sys.Options{})
 	if err != nil {
@@ -57,8 +57,8 @@ func startAgents(ctx context.Context, r *run, s *site.Site, count int) (*manyAge
 	return m, nil
 }
 
-func newToken(ctx context.Context, s *site.Site) (token wire.EnrolToken, err error) {
-	file, err := s.EnrolToken(ctx, agentsPerToken)
+func newToken(ctx context.Context, s *site.Site) (token wire.EnrollToken, err error) {
+	file, err := s.EnrollToken(ctx, agentsPerToken)
 	if err != nil {
 		return token, err
 	}
@@ -66,18 +66,18 @@ func newToken(ctx context.Context, s *site.Site) (token wire.EnrolToken, err err
 	if err != nil {
 		return token, err
 	}
-	return wire.ParseEnrolToken(strings.TrimSpace(string(text)))
+	return wire.ParseEnrollToken(strings.TrimSpace(string(text)))
 }
 
-// start enrols an agent, and runs it with the options o until ctx ends.
-func (m *manyAgents) start(ctx context.Context, token wire.EnrolToken, name string, urls []string, o agent.Options) error {
+// start enrolls an agent, and runs it with the options o until ctx ends.
+func (m *manyAgents) start(ctx context.Context, token wire.EnrollToken, name string, urls []string, o agent.Options) error {
 	log := slog.New(slog.DiscardHandler)
 	folder, err := agent.OpenState(filepath.Join(m.dir, name))
 	if err != nil {
 		return err
 	}
 	var a *agent.Agent
-	if err = agent.Enrol(ctx, folder, agent.EnrolOptions{Log: log, URLs: urls, Token: token, Name: name}); err == nil {
+	if err = agent.Enroll(ctx, folder, agent.EnrollOptions{Log: log, URLs: urls, Token: token, Name: name}); err == nil {
 		o.Log, o.State, o.Identity, o.Key, o.Version = log, folder.Dir, *folder.Identity, folder.Key, "bench"
 		a, err = agent.Open(o)
 	}

@@ -111,7 +111,7 @@ func TestDemoExitsWithStatus1WhenAgentFails(t *testing.T) {
 	if !errors.As(err, &exit) || exit.ExitCode() != 1 {
 		t.Errorf("it ended with %v", err)
 	}
-	for _, w := range []string{"the demonstration failed: step 3, two agents enrol", "no agent today"} {
+	for _, w := range []string{"the demonstration failed: step 3, two agents enroll", "no agent today"} {
 		if !strings.Contains(string(out), w) {
 			t.Errorf("expected %q in\n%s", w, out)
 		}

@@ -58,7 +58,7 @@ func (d *demo) steps() []step {
 	return []step{
 		{"three nodes, as three processes", d.startNodes},
 		{"a site in YAML: an application, and a role that gives it", d.applySite},
-		{"two agents enrol, each on a scratch root", d.startAgents},
+		{"two agents enroll, each on a scratch root", d.startAgents},
 		{"a label puts both hosts into the role, so they get the application", d.install},
 		{"a managed file is changed by hand: Muster reports the drift", d.drift},
 		{"one command puts the file back", d.repair},
@@ -116,7 +116,7 @@ func (d *demo) applySite(ctx context.Context) (string, error) {
 }
 
 func (d *demo) startAgents(ctx context.Context) (string, error) {
-	token, err := d.site.EnrolToken(ctx, 2)
+	token, err := d.site.EnrollToken(ctx, 2)
 	if err != nil {
 		return "", err
 	}
@@ -226,11 +226,11 @@ func (d *demo) install(ctx context.Context) (string, error) {
 	}
 	shown := "both changes ended OK, both files on disk are the rendered template\n"
 	for _, a := range d.agents {
-		labelled, err := d.muster(ctx, "host label "+a.Host+" role=web", "")
+		labeled, err := d.muster(ctx, "host label "+a.Host+" role=web", "")
 		if err != nil {
 			return "", err
 		}
-		shown += labelled
+		shown += labeled
 	}
 	for i, a := range d.agents {
 		if err := errors.Join(d.waitForChanges(ctx, 2, a, before[i]), d.waitState(ctx, a, model.HostReady)); err != nil {

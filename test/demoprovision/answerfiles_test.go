@@ -105,9 +105,9 @@ func (r *rig) install(f answerFile) {
 		sh /commands
 		systemctl is-enabled muster-agent
 		systemctl start muster-agent
-		! grep -rl muster-enrol-1 /var/log`)
+		! grep -rl muster-enroll-1 /var/log`)
 	r.until("muster host show -o wide "+host, "READY")
-	if f.flavor != "cloud-init" { // there the package starts the agent, which may enrol before the report
+	if f.flavor != "cloud-init" { // there the package starts the agent, which may enroll before the report
 		r.sh("muster host timeline "+host, "reports: done")
 	}
 }

@@ -73,9 +73,9 @@ func (r ec2Rig) userData(id string) []byte {
 	return data
 }
 
-// enrol starts an agent with the token in the user data of web1's instance.
-func (r ec2Rig) enrol() {
-	r.write("token", string(regexp.MustCompile(`muster-enrol-[^"\s]+`).Find(r.userData(r.only()))))
+// enroll starts an agent with the token in the user data of web1's instance.
+func (r ec2Rig) enroll() {
+	r.write("token", string(regexp.MustCompile(`muster-enroll-[^"\s]+`).Find(r.userData(r.only()))))
 	_, err := r.site.StartAgent(site.AgentConfig{Host: "web1", TokenFile: r.dir + "/token", Root: r.dir + "/root", Prefix: r.Prefix()})
 	r.must(err)
 	r.until("muster host show web1 -o wide", "READY")
@@ -228,8 +228,8 @@ func TestEC2KeepsOneMachineWhenTheLeaderIsKilledInEachStep(t *testing.T) {
 	after := func(action string) moto.Request { return moto.Request{Action: action, Done: true} }
 	r.addHost()
 	r.killLeaders("muster machine provision web1", before("DryRun"), before("RunInstances"), after("RunInstances"), after("GetConsoleOutput"))
-	r.until("muster machine show web1 -o json", "is to enrol")
-	r.enrol()
+	r.until("muster machine show web1 -o json", "is to enroll")
+	r.enroll()
 	r.killLeaders("muster machine stop web1", after("StopInstances"))
 	r.until(idle+"; muster machine show web1", "STOPPED")
 	r.killLeaders("muster machine image web1 gold", after("CreateImage"))
@@ -262,7 +262,7 @@ func TestPublishedClientDoesTheWholeCycleOnEC2(t *testing.T) {
 		./comodit hosts add acme Dev -j '{"name": "web1", "platform": "aws", "distribution": "debian",
 			"settings": [{"key": "ec2.zone", "value": "eu-west-1a"}, {"key": "ec2.instanceType", "value": "t3.small"}]}'`)
 	r.sh("./comodit hosts provision"+host+"; ./comodit hosts show"+host, "PROVISIONING")
-	r.enrol()
+	r.enroll()
 	r.sh("./comodit hosts show"+host, "READY")
 	r.until("./comodit hosts instance properties"+host, "publicDnsName", "publicIp", "ip.eth0", "eu-west-1a")
 	r.sh("./comodit hosts instance pause"+host+" || :", "does not have the action pause")

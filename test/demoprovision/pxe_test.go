@@ -325,7 +325,7 @@ func TestPXEInstallsOnceWithAFakeBMCWhenTheLeaderIsKilledInEachStep(t *testing.T
 	r.sh("curl -s -o /dev/null -w '%{http_code}' "+job+"/token", "404")
 	r.sh("muster host create web2 --platform rack --distribution debian; muster setting set mac_address " + metalMAC + " --host web2; muster machine provision web2")
 	for _, n := range r.site.Nodes {
-		r.sh("! grep -e muster-enrol- -e " + job[strings.LastIndex(job, ".")+1:] + " -e " + bmctest.Password + " " + n.Log)
+		r.sh("! grep -e muster-enroll- -e " + job[strings.LastIndex(job, ".")+1:] + " -e " + bmctest.Password + " " + n.Log)
 	}
 }
 

@@ -12,7 +12,7 @@ func TestComposeWithRabbitMQ(t *testing.T) {
 	t.Parallel()
 	r := newComposeRig(t, "haproxy", "rabbitmq")
 	r.up("BUS=rabbitmq")
-	r.enrol("SSL_CERT_FILE=deploy/compose/secrets/rabbit.crt")
+	r.enroll("SSL_CERT_FILE=deploy/compose/secrets/rabbit.crt")
 	r.wait("the broker's agent and policies", `deploy/compose/compose exec -T rabbitmq sh -c 'rabbitmqctl list_queues name policy' | grep '^agent\..*agents'`)
 
 	for _, line := range []string{"GET /metrics", "POST /bus/auth/user", "POST //bus/%61uth/user"} {

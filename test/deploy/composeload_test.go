@@ -72,7 +72,7 @@ func (w *composeWriter) progress() {
 func TestComposeFailsNoWriteWhenNodesAreReplacedOrFrozen(t *testing.T) {
 	r := newComposeRig(t, "haproxy")
 	r.up("")
-	r.enrol()
+	r.enroll()
 	w := &composeWriter{composeRig: r}
 
 	const list = "deploy/compose/compose ps -q n1 n2 n3"

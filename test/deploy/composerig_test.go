@@ -166,15 +166,15 @@ func (r *composeRig) request(method, path string) (status int, body []byte) {
 	return status, body
 }
 
-// enrol enrols the host web1 with what the install line names: the agent that the image serves, the bus and the token. It does
+// enroll enrolls the host web1 with what the install line names: the agent that the image serves, the bus and the token. It does
 // not run the line, which would install a package on this machine.
-func (r *composeRig) enrol(variables ...string) {
+func (r *composeRig) enroll(variables ...string) {
 	r.t.Helper()
 	r.sh("muster organization create acme; muster environment create Prod -O acme")
 	c := r.client(composeLimit)
-	var token spec.EnrolToken
+	var token spec.EnrollToken
 	r.until("a token", func(ctx context.Context) (err error) {
-		token, err = c.CreateEnrolToken(ctx, "acme", "Prod", spec.EnrolTokenRequest{})
+		token, err = c.CreateEnrollToken(ctx, "acme", "Prod", spec.EnrollTokenRequest{})
 		return err
 	})
 	name := "muster-agent-linux-" + runtime.GOARCH

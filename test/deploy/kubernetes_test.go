@@ -65,7 +65,7 @@ func (s *kubeSite) install() {
 	}
 	s.signIn()
 	s.documented("{.data.admin-password}")
-	s.enrol("hub", "amqps://"+s.serviceIP("muster-bus")+":5671")
+	s.enroll("hub", "amqps://"+s.serviceIP("muster-bus")+":5671")
 	s.check(3)
 }
 
@@ -96,9 +96,9 @@ func (s *kubeSite) call(name string, body, out any) {
 	}
 }
 
-func (s *kubeSite) enrol(host, bus string) {
-	var token spec.EnrolToken
-	s.call("enroltokens.create", spec.EnrolTokenRequest{Expires: "1h"}, &token)
+func (s *kubeSite) enroll(host, bus string) {
+	var token spec.EnrollToken
+	s.call("enrolltokens.create", spec.EnrollTokenRequest{Expires: "1h"}, &token)
 	s.host = host
 	s.sh(fmt.Sprintf("mkdir -p %s/root; cd %[1]s; echo %s >token; echo here >root/proof", host, token.Token))
 	s.start("agent", fmt.Sprintf("cd %s; SSL_CERT_FILE=/etc/rabbitmq/ca.crt exec muster-agent run --name %[1]s --token-file token --state $PWD/state --root $PWD/root --bus %s", host, bus))
@@ -307,6 +307,6 @@ func (s *kubeSite) installWithRabbitMQ() {
 	s.until(": </dev/tcp/$NODE_IP/5672")
 	s.sh("export PATH=/usr/lib/rabbitmq/bin:$PATH LANG=C.UTF-8; rabbitmqctl await_startup; sh -e deploy/rabbitmq/policies.sh")
 	s.signIn()
-	s.enrol("rabbit", "amqps://"+kubeNodeIP+":5671")
+	s.enroll("rabbit", "amqps://"+kubeNodeIP+":5671")
 	s.check(3)
 }

@@ -33,7 +33,7 @@ const badHost = "web1"
 func TestBadInput(t *testing.T) {
 	t.Parallel()
 	r := startSite(t, site.Config{Nodes: 1})
-	token := r.enrolToken(1)
+	token := r.enrollToken(1)
 	root := filepath.Join(r.dir, "root")
 	if _, err := r.site.StartAgent(site.AgentConfig{Host: badHost, TokenFile: token, Root: root}); err != nil {
 		t.Fatal(err)
@@ -195,21 +195,21 @@ func (r *rig) missingValue(root string) {
 	r.waitState(badHost, model.HostReady)
 }
 
-// enrolArgs returns the arguments of an agent that is to enrol with this site.
-func (r *rig) enrolArgs(tokenFile string) []string {
+// enrollArgs returns the arguments of an agent that is to enroll with this site.
+func (r *rig) enrollArgs(tokenFile string) []string {
 	return []string{"run", "--bus", r.site.Nodes[0].BusURL(), "--token-file", tokenFile, "--state", filepath.Join(r.t.TempDir(), "state"),
 		"--root", r.t.TempDir(), "--name", "second"}
 }
 
 func (r *rig) tokenTwice(token string) {
-	r.expectRefusal([]string{"used"}, "muster-agent", r.enrolArgs(token)...)
+	r.expectRefusal([]string{"used"}, "muster-agent", r.enrollArgs(token)...)
 }
 
 func (r *rig) agentTokens() {
-	r.expectRefusal([]string{"token"}, "muster-agent", r.enrolArgs(r.file("token", "not a token\n"))...)
-	r.expectRefusal([]string{"token", "no such file"}, "muster-agent", r.enrolArgs(filepath.Join(r.t.TempDir(), "absent"))...)
+	r.expectRefusal([]string{"token"}, "muster-agent", r.enrollArgs(r.file("token", "not a token\n"))...)
+	r.expectRefusal([]string{"token", "no such file"}, "muster-agent", r.enrollArgs(filepath.Join(r.t.TempDir(), "absent"))...)
 	state := r.file("state", "a file in place of a directory")
-	r.expectRefusal([]string{"state"}, "muster-agent", "run", "--bus", r.site.Nodes[0].BusURL(), "--token-file", r.enrolToken(1), "--state", state, "--root", r.t.TempDir())
+	r.expectRefusal([]string{"state"}, "muster-agent", "run", "--bus", r.site.Nodes[0].BusURL(), "--token-file", r.enrollToken(1), "--state", state, "--root", r.t.TempDir())
 }
 
 // wrongJoinTokens starts nodes with a string that is not a token, and with a valid token of another cluster.
@@ -251,6 +251,6 @@ func (r *rig) portInUse() {
 func (r *rig) unwritable() {
 	blocked := filepath.Join(r.file("file", "not a directory"), "data")
 	r.expectRefusal([]string{"--data", filepath.Dir(blocked)}, "muster", r.serverArgs(blocked)...)
-	r.expectRefusal([]string{"--state"}, "muster-agent", "run", "--bus", r.site.Nodes[0].BusURL(), "--token-file", r.enrolToken(1),
+	r.expectRefusal([]string{"--state"}, "muster-agent", "run", "--bus", r.site.Nodes[0].BusURL(), "--token-file", r.enrollToken(1),
 		"--state", blocked, "--root", r.t.TempDir(), "--name", "second")
 }

@@ -24,7 +24,7 @@ import (
 // startHosts starts the agents h00, h01, ..., and waits until they are online. Commands run in the root directory of their agent.
 func (r *rig) startHosts(n int, args ...string) {
 	r.t.Helper()
-	token, first := r.enrolToken(n), len(r.site.Agents)
+	token, first := r.enrollToken(n), len(r.site.Agents)
 	for i := first; i < first+n; i++ {
 		name := fmt.Sprintf("h%02d", i)
 		_, err := r.site.StartAgent(site.AgentConfig{Host: name, TokenFile: token, Root: filepath.Join(r.dir, "root-"+name), Args: args})
@@ -174,12 +174,12 @@ func TestFirstInterruptCancelsAndSecondKills(t *testing.T) {
 	r.startHosts(2)
 	p := r.shell("h00 h01 --batch 1 --stream", "echo begun | tee ran; "+untilGo).prints("h00: begun")
 	r.must(p.cmd.Process.Signal(os.Interrupt))
-	p.prints("Ctrl-C again kills").prints("production/h01: cancelled")
+	p.prints("Ctrl-C again kills").prints("production/h01: canceled")
 	r.expectMuster(0, 0, "rollout hosts --state running", "h00")
 	r.must(p.cmd.Process.Signal(os.Interrupt))
-	p.ends(3, "production/h00: cancelled: killed by a user")
+	p.ends(3, "production/h00: canceled: killed by a user")
 	if r.fileOf("h01", "ran") != "" {
-		t.Error("the cancelled host has run the command")
+		t.Error("the canceled host has run the command")
 	}
 
 	var all []*running

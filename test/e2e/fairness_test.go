@@ -43,7 +43,7 @@ type quiet struct {
 }
 
 // TestHostileOrganizationDelaysNoOther measures how long the changes, events and logins of an organization take, first on a quiet cluster of
-// three nodes, and then while another organization attacks with everything that it has: an agent that floods the bus, an enrolment token,
+// three nodes, and then while another organization attacks with everything that it has: an agent that floods the bus, an enrollment token,
 // renderings and lists, webhooks whose receivers hang, and wrong passwords (see hostile_test.go).
 //
 // The attackers are one process with the lowest priority, and each pauses between its requests: there are always more requests than may run,
@@ -85,7 +85,7 @@ func newQuiet(t *testing.T, cfg site.Config) *quiet {
 	go func() { _ = receiver.Serve(ln) }()
 	t.Cleanup(func() { _ = receiver.Close() })
 	q.application(json.RawMessage(webApp), map[string]string{"conf": "port ${port}\n"})
-	if _, err := q.site.StartAgent(site.AgentConfig{Host: "web1", TokenFile: q.enrolToken(1), Root: q.dir + "/web1/root"}); err != nil {
+	if _, err := q.site.StartAgent(site.AgentConfig{Host: "web1", TokenFile: q.enrollToken(1), Root: q.dir + "/web1/root"}); err != nil {
 		t.Fatal(err)
 	}
 	q.waitState("web1", model.HostReady)
@@ -177,7 +177,7 @@ func (q *quiet) attack() (stop func()) {
 		q.webhook(org, fmt.Sprint("hook", i), hanging.Addr().(*net.TCPAddr).Port, "*")
 	}
 	var token struct{ Token string }
-	q.call(client.Op{Name: "enroltokens.create", Params: org, Body: map[string]any{"uses": 10, "expires": "1h"}}, &token)
+	q.call(client.Op{Name: "enrolltokens.create", Params: org, Body: map[string]any{"uses": 10, "expires": "1h"}}, &token)
 	cfg := hostile{Token: token.Token, Dir: q.t.TempDir()}
 	for _, n := range q.site.Nodes {
 		cfg.APIs, cfg.Buses = append(cfg.APIs, n.API()), append(cfg.Buses, n.BusURL())

@@ -16,7 +16,7 @@ import (
 func TestForgottenMachineReturnsWithNewToken(t *testing.T) {
 	t.Parallel()
 	r := startSite(t, site.Config{Nodes: 1})
-	token := r.enrolToken(0)
+	token := r.enrollToken(0)
 	a, err := r.site.StartAgent(site.AgentConfig{Host: "web1", TokenFile: token, Root: filepath.Join(r.dir, "root")})
 	if err != nil {
 		t.Fatal(err)
@@ -24,13 +24,13 @@ func TestForgottenMachineReturnsWithNewToken(t *testing.T) {
 	r.waitState("web1", model.HostReady)
 	r.muster("machine", "forget", "web1", "-O", r.site.Org, "-E", r.site.Env)
 	err = poll.Wait(r.ctx, "the agent to say what to do", limit, func(context.Context) (bool, error) {
-		return strings.Contains(a.Tail(), "give the agent a new enrolment token"), nil
+		return strings.Contains(a.Tail(), "give the agent a new enrollment token"), nil
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	r.waitState("web1", model.HostDefined) // the used token does not bring it back
-	if err := os.Rename(r.enrolToken(1), token); err != nil {
+	if err := os.Rename(r.enrollToken(1), token); err != nil {
 		t.Fatal(err)
 	}
 	r.waitState("web1", model.HostReady)

@@ -43,7 +43,7 @@ func TestMain(m *testing.M) {
 // hostile attacks a site with what the members of one organization have.
 type hostile struct {
 	APIs, Buses []string
-	Token       string // of enrolment
+	Token       string // of enrollment
 	Dir         string
 
 	http *http.Client
@@ -66,11 +66,11 @@ func attackAll(text string) error {
 		return err
 	}
 	defer state.Close()
-	token, err := wire.ParseEnrolToken(h.Token)
+	token, err := wire.ParseEnrollToken(h.Token)
 	if err != nil {
 		return err
 	}
-	if err := agent.Enrol(ctx, state, agent.EnrolOptions{Log: slog.New(slog.DiscardHandler), URLs: h.Buses, Token: token, Name: "bad"}); err != nil {
+	if err := agent.Enroll(ctx, state, agent.EnrollOptions{Log: slog.New(slog.DiscardHandler), URLs: h.Buses, Token: token, Name: "bad"}); err != nil {
 		return err
 	}
 	h.floodAsAgent(ctx, state)
@@ -171,9 +171,9 @@ func (h *hostile) floodAsAgent(ctx context.Context, s *agent.State) {
 	}
 }
 
-// useToken logs in with the enrolment token, declares queues for machines that do not exist, and keeps the connections.
-func (h *hostile) useToken(ctx context.Context, token wire.EnrolToken) {
-	user := bus.EnrolUser(token.ID)
+// useToken logs in with the enrollment token, declares queues for machines that do not exist, and keeps the connections.
+func (h *hostile) useToken(ctx context.Context, token wire.EnrollToken) {
+	user := bus.EnrollUser(token.ID)
 	h.repeat(ctx, 4, "connections and queues of a token", func(i int) error {
 		s, err := h.dial(ctx, i, func() (string, string, error) {
 			now := time.Now()
@@ -184,7 +184,7 @@ func (h *hostile) useToken(ctx context.Context, token wire.EnrolToken) {
 			return err
 		}
 		for range 10 {
-			if _, err := bus.DeclareEnrolReplyQueue(ctx, s, token.ID, strings.ToLower(rand.Text())); err != nil {
+			if _, err := bus.DeclareEnrollReplyQueue(ctx, s, token.ID, strings.ToLower(rand.Text())); err != nil {
 				break
 			}
 		}

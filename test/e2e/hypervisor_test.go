@@ -40,7 +40,7 @@ func TestMigratedMachineKeepsItsDisk(t *testing.T) {
 	r.addBlankHost()
 	r.run("machine provision web1")
 	id := uuid(r.waitInstance("web1", awaitsAgent).UUID)
-	r.enrol("web1")
+	r.enroll("web1")
 	r.waitForWork("the cleaning up", noWork)
 	const migrate = "migrate --live --unsafe --p2p --tunnelled --persistent "
 	r.virsh("qemu", migrate+id+" "+second.URL("qemu"))
@@ -79,7 +79,7 @@ func TestCommandsSayWhatHappensToAnExistingMachine(t *testing.T) {
 	says(r.run("machine provision web1 --dry-run"), "<domain type='qemu'>")
 	r.run("machine provision web1")
 	r.waitInstance("web1", awaitsAgent)
-	r.enrol("web1")
+	r.enroll("web1")
 	says(r.run("setting set vm_memory 48 --host web1"), "next start")
 	r.run("machine off web1 --wait")
 	if err := poll.Wait(r.ctx, "the token's volumes to be deleted", limit, func(context.Context) (bool, error) {

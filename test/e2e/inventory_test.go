@@ -81,7 +81,7 @@ func (r *rig) putFile(name, text string) {
 func (r *rig) startWithPlugins(host, pluginDir string) *site.Agent {
 	r.t.Helper()
 	a, err := r.site.StartAgent(site.AgentConfig{
-		Host: host, TokenFile: r.enrolToken(1), Root: filepath.Join(r.dir, "root-"+host),
+		Host: host, TokenFile: r.enrollToken(1), Root: filepath.Join(r.dir, "root-"+host),
 		Prefix: []string{"env", "PATH=" + r.dir + "/bin:" + os.Getenv("PATH")}, Args: []string{"--plugin-dir", pluginDir},
 	})
 	if err != nil {

@@ -68,7 +68,7 @@ func testKill(t *testing.T, trials int) {
 	}
 	t.Logf("MUSTER_SEED=%d", seed)
 	r := &killRig{rig: startSite(t, site.Config{Nodes: 3}), rnd: rand.New(rand.NewPCG(seed, 1))}
-	token := r.enrolToken(1)
+	token := r.enrollToken(1)
 	// The test reads from the kernel's tables which node the agent is connected to.
 	a, err := r.site.StartAgent(site.AgentConfig{Host: "victim", TokenFile: token, Root: filepath.Join(r.dir, "root")})
 	if err != nil {

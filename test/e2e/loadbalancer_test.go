@@ -109,7 +109,7 @@ func loadBalancer(t *testing.T, app string, debs *guest.Repo, start func(*testin
 	debs.UseURL(t, r.guest, "http://"+repo+"/")
 
 	r.steps(
-		step{"the agent enrols", func() { r.startAgent(flags) }},
+		step{"the agent enrolls", func() { r.startAgent(flags) }},
 		step{"install", func() { r.installLB(app, first) }},
 		step{"connections to the guest", r.checkInboundBlocked},
 		step{"upstream changes", func() { r.changeUpstream(second) }},
@@ -163,7 +163,7 @@ func (r *lbRig) serve(text string) string {
 func (r *lbRig) startAgent(flags string) {
 	r.t.Helper()
 	r.guest.Put(r.t, filepath.Join(testenv.Programs(r.t), "muster-agent"), "/usr/local/bin/muster-agent", 0o755)
-	r.guest.Put(r.t, r.enrolToken(1), "/etc/muster-token", 0o600)
+	r.guest.Put(r.t, r.enrollToken(1), "/etc/muster-token", 0o600)
 	r.write("/etc/systemd/system/muster-agent.service", fmt.Sprintf(lbAgent, flags))
 	r.guest.MustRun(r.t, "systemctl", "daemon-reload")
 	r.guest.MustRun(r.t, "systemctl", "enable", "--now", "muster-agent")

@@ -58,5 +58,5 @@ func TestCommandLineFollowsAndControlsRuns(t *testing.T) {
 	r.expectMuster(0, 0, "rollout cancel --kill")
 	t.Log(following.ends(3, "0 of 1 hosts succeeded"))
 	expectSteps("drain h02")
-	r.expectMuster(0, 0, "rollout orchestration runs upgrade", "succeeded", "cancelled")
+	r.expectMuster(0, 0, "rollout orchestration runs upgrade", "succeeded", "canceled")
 }

@@ -106,10 +106,10 @@ func TestUnknownMachineIsListedOnEveryNodeAndBecomesAHost(t *testing.T) {
 	if out := r.run("platform show metal --dhcp"); strings.Count(out, "http://"+physicalService+"/boot.ipxe") != 3 {
 		t.Errorf("the lines for DHCP servers are:\n%s", out)
 	}
-	r.run("organization create neighbour")
-	r.run("platform create metal --driver pxe -O neighbour")
-	r.refused("platform machines metal -O neighbour", "--platform-allow")
-	r.refused("platform show metal --dhcp -O neighbour", "--platform-allow")
+	r.run("organization create neighbor")
+	r.run("platform create metal --driver pxe -O neighbor")
+	r.refused("platform machines metal -O neighbor", "--platform-allow")
+	r.refused("platform show metal --dhcp -O neighbor", "--platform-allow")
 	r.run("platform create other --driver free")
 	r.refused("platform show other --dhcp", "only the driver pxe")
 	checkISO(r)
@@ -141,7 +141,7 @@ func checkISO(r *platformRig) {
 	}
 	for _, bad := range []string{
 		good + "x", strings.TrimSuffix(good, secret), strings.Replace(good, "access_key=", "access_key=x", 1), strings.Replace(good, "=demo", "=nobody", 1),
-		r.isoURL("neighbour"), strings.Replace(r.isoURL("neighbour"), "=neighbour", "=demo", 1),
+		r.isoURL("neighbor"), strings.Replace(r.isoURL("neighbor"), "=neighbor", "=demo", 1),
 	} {
 		if resp, _ := r.request("GET", bad); resp.StatusCode != http.StatusForbidden {
 			r.t.Errorf("%s: status %d", bad, resp.StatusCode)
@@ -224,7 +224,7 @@ func TestProvisioningControlsPowerAndBootDeviceOfFakeRedfish(t *testing.T) {
 	r.waitInstance("web1", "power.password")
 	setPassword(bmctest.Password)
 	waitBMC("the disk as boot device", func(m bmctest.Machine) bool { return m.Target == "Hdd" && m.Override == "Continuous" })
-	r.enrol("web1")
+	r.enroll("web1")
 	r.waitForWork("the provisioning", noWork)
 
 	for _, verb := range []string{"stop", "start"} {

@@ -188,7 +188,7 @@ func TestPublishedClientControlsOrchestrationsAndRunsAPipelineAcrossAChangeOfLea
 	comodit("orchestrations actions cancel ORG roll " + id).ends(0)
 	shows(id, "ERROR")
 	r.putFile("root-h02/go", "")
-	r.awaitMuster(node, "rollout list --state cancelled", id)
+	r.awaitMuster(node, "rollout list --state canceled", id)
 	r.expectLogs("out h01\nin h01\nout h02\n", 1, 1)
 
 	r.putFile("root-h01/broken", "")

@@ -28,7 +28,7 @@ func TestDomainDeletedByHandIsReportedAndReplaced(t *testing.T) {
 	t.Parallel()
 	r := startOn(t, startHypervisor(t), 1)
 	old := r.provision("web1")
-	agent := r.enrol("web1")
+	agent := r.enroll("web1")
 	r.run("machine reboot web1")
 	r.waitInstance("web1", "its agent to be back")
 	if err := errors.Join(agent.Stop(), agent.Start()); err != nil {
@@ -173,7 +173,7 @@ func TestCorrectedCredentialsResumeWaitingWork(t *testing.T) {
 		r.set("platform", "settings.update", r.params("plat", "lab", "key", "libvirt.clientKey"), "libvirt.clientKey", key)
 	}
 	running, stopped := r.provision("web1"), r.provision("web2")
-	r.enrol("web1")
+	r.enroll("web1")
 	r.virsh("test", "destroy "+uuid(stopped))
 	r.waitInstance("web2", "ERROR")
 
@@ -199,9 +199,9 @@ func TestOrphansOfARestoreAreAdoptedOrCleanedButNothingForeign(t *testing.T) {
 	hv := startHypervisor(t)
 	r, secondCluster := startOn(t, hv, 1), startOn(t, hv, 1)
 	foreign := secondCluster.provision("stranger")
-	r.switchTo("neighbour")
+	r.switchTo("neighbor")
 	r.run("platform create lab --driver libvirt --setting libvirt.connectUrl=test:///default")
-	neighbours := r.provision("private")
+	neighbors := r.provision("private")
 	r.run("machine forget private")
 	r.site.Org = "demo"
 	kept := r.provision("kept")
@@ -217,21 +217,21 @@ func TestOrphansOfARestoreAreAdoptedOrCleanedButNothingForeign(t *testing.T) {
 			t.Errorf("%q is missing, or wrongly offered for deletion", line)
 		}
 	}
-	if strings.Contains(all, "private") || strings.Contains(all, neighbours) {
+	if strings.Contains(all, "private") || strings.Contains(all, neighbors) {
 		t.Error("the objects of another organization are listed")
 	}
 	r.addHost("needed", "lab", nil)
 	r.refused("machine adopt needed "+uuid(foreign), "is foreign")
-	r.refused("machine adopt needed "+uuid(neighbours), "has nothing with the id")
+	r.refused("machine adopt needed "+uuid(neighbors), "has nothing with the id")
 	r.refused("platform clean lab", "not confirmed")
-	r.wantOnly("test", foreign, neighbours, kept, needed, unneeded)
+	r.wantOnly("test", foreign, neighbors, kept, needed, unneeded)
 
 	r.run("machine adopt needed " + uuid(needed))
 	r.run("machine off needed --wait")
 	r.run("machine start needed --wait")
-	r.enrol("needed")
+	r.enroll("needed")
 	r.run("platform clean lab --yes")
-	r.wantOnly("test", foreign, neighbours, kept, needed)
+	r.wantOnly("test", foreign, neighbors, kept, needed)
 }
 
 func TestTenantReachesNeitherSocketNorNetworkOfTheNode(t *testing.T) {
@@ -293,7 +293,7 @@ func TestTwoHundredMachinesSurviveThreeLeaderKills(t *testing.T) {
 			return len(ids) >= machines
 		}
 	}
-	for _, moment := range []func([]model.Machine) bool{reached(hosts*3/4, "call", "enrol"), reached(10, "enrol"), reached(hosts/2, "enrol")} {
+	for _, moment := range []func([]model.Machine) bool{reached(hosts*3/4, "call", "enroll"), reached(10, "enroll"), reached(hosts/2, "enroll")} {
 		r.waitForWork("progress", moment)
 		leader, err := r.site.Leader(r.ctx)
 		if err != nil {
@@ -305,7 +305,7 @@ func TestTwoHundredMachinesSurviveThreeLeaderKills(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	r.waitForWork("all machines to run", reached(hosts, "enrol"))
+	r.waitForWork("all machines to run", reached(hosts, "enroll"))
 	r.wantOnly("test", ids...)
 	t.Logf("%d machines run after %s", len(ids), time.Since(began))
 	r.forHosts(hosts, client.Op{Name: "host.instance.delete"})

@@ -55,7 +55,7 @@ func startHypervisor(t *testing.T, config ...string) *hypervisor.Hypervisor {
 func startOn(t *testing.T, hv *hypervisor.Hypervisor, nodes int) *platformRig {
 	t.Helper()
 	r := &platformRig{hv: hv, rig: startSite(t, site.Config{
-		Nodes: nodes, Host: hypervisor.Address, Prefix: hv.Prefix(), Dial: hv.Dial, Args: []string{"--platform-allow", "demo=local,neighbour=local"},
+		Nodes: nodes, Host: hypervisor.Address, Prefix: hv.Prefix(), Dial: hv.Dial, Args: []string{"--platform-allow", "demo=local,neighbor=local"},
 	})}
 	r.run("platform create lab --driver libvirt --test --setting libvirt.connectUrl=test:///default")
 	return r
@@ -147,7 +147,7 @@ func (r *platformRig) waitInstance(host, part string) (i model.Instance) {
 }
 
 // awaitsAgent is a part of what an instance says once its machine runs.
-const awaitsAgent = "is to enrol"
+const awaitsAgent = "is to enroll"
 
 // provision creates a host on "lab" with a running machine, and returns the id of its instance.
 func (r *platformRig) provision(host string) string {
@@ -157,11 +157,11 @@ func (r *platformRig) provision(host string) string {
 	return r.waitInstance(host, awaitsAgent).UUID
 }
 
-// enrol starts an agent with the token of a host's machine, since the machines of the test driver run nothing.
-func (r *platformRig) enrol(host string) (agent *site.Agent) {
+// enroll starts an agent with the token of a host's machine, since the machines of the test driver run nothing.
+func (r *platformRig) enroll(host string) (agent *site.Agent) {
 	r.t.Helper()
 	file := filepath.Join(r.dir, host+".token")
-	var token spec.EnrolToken
+	var token spec.EnrollToken
 	r.call(client.Op{Name: "host.machine.token", Params: r.params("host", host)}, &token)
 	err := os.WriteFile(file, []byte(token.Token), 0o600)
 	if err == nil {

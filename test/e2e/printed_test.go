@@ -166,7 +166,7 @@ func (r *printedRig) startHAProxy(config pages.Block) {
 
 func (r *printedRig) startAgent() {
 	r.sh(`muster environment create Prod -O acme
-muster enrol-token create -O acme -E Prod --api http://n2.example.com/api | sh`)
+muster enroll-token create -O acme -E Prod --api http://n2.example.com/api | sh`)
 	r.wait("the agent", "muster host show n1 -O acme -E Prod -o jsonpath={.state} | grep READY")
 }
 
@@ -213,7 +213,7 @@ func TestPrintedRabbitMQConfigurationStarts(t *testing.T) {
 	if len(users) == 0 || i < 0 || !strings.HasPrefix(agent[i+1], "amqps://") {
 		t.Fatalf("the page lacks the broker's users, or an agent that uses TLS: %q, %q", users, agent)
 	}
-	_, err := r.site.StartAgent(site.AgentConfig{Host: "web1", TokenFile: r.enrolToken(1), Root: filepath.Join(r.dir, "root"), Buses: []string{agent[i+1]},
+	_, err := r.site.StartAgent(site.AgentConfig{Host: "web1", TokenFile: r.enrollToken(1), Root: filepath.Join(r.dir, "root"), Buses: []string{agent[i+1]},
 		Prefix: append(inNetwork, "env", "SSL_CERT_FILE="+filepath.Join(dir, "cert.pem"))})
 	if err != nil {
 		t.Fatal(err)

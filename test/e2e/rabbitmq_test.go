@@ -79,7 +79,7 @@ func TestRabbitMQLostMidChange(t *testing.T) {
 	})}
 	b := rabbittest.StartAt(t, rabbittest.Options{Port: ports[0], Auth: "http://" + r.site.Nodes[0].Admin + "/bus/auth"})
 	a, err := r.site.StartAgent(site.AgentConfig{
-		Host: "victim", TokenFile: r.enrolToken(1), Root: filepath.Join(r.dir, "root"), Buses: []string{b.AgentURL},
+		Host: "victim", TokenFile: r.enrollToken(1), Root: filepath.Join(r.dir, "root"), Buses: []string{b.AgentURL},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -193,10 +193,10 @@ func (r *killRig) cancelChanges() {
 	r.call(client.Op{Name: "host.changes.cancel", Params: num(1)}, nil)
 	var ended model.ChangeView
 	if r.call(client.Op{Name: "host.changes.show", Params: num(1)}, &ended); ended.Pending() || !ended.Failed() {
-		r.t.Errorf("a change that was cancelled before its start: %s", describe(ended))
+		r.t.Errorf("a change that was canceled before its start: %s", describe(ended))
 	}
 	r.call(client.Op{Name: "host.changes.cancel", Params: num(0)}, nil)
-	wait("the agent to receive the cancellation", func() bool { return strings.Contains(r.agent.Tail(), "the order was cancelled") })
+	wait("the agent to receive the cancellation", func() bool { return strings.Contains(r.agent.Tail(), "the order was canceled") })
 	for i := range scripts {
 		open(i)
 	}
@@ -208,12 +208,12 @@ func (r *killRig) cancelChanges() {
 			want = 1
 		}
 		if got := line(first, step); got != want || line(next, step) != 0 {
-			r.t.Errorf("step %d: %d lines of the change that was cancelled while it ran, expected %d, and %d of the one that was cancelled before its start: %s",
+			r.t.Errorf("step %d: %d lines of the change that was canceled while it ran, expected %d, and %d of the one that was canceled before its start: %s",
 				step, got, want, line(next, step), describe(ended))
 		}
 	}
 	if !ended.Failed() || ended.Pending() {
-		r.t.Errorf("the change that was cancelled while it ran: %s", describe(ended))
+		r.t.Errorf("the change that was canceled while it ran: %s", describe(ended))
 	}
 	r.round++
 	r.set("context", "settings.update", r.params("host", "victim", "app", "lines", "key", "round"), "round", strconv.Itoa(r.round))

@@ -31,7 +31,7 @@ func (r *rig) muster(args ...string) string {
 func TestRestoreWhileAgentRuns(t *testing.T) {
 	t.Parallel()
 	r := &killRig{rig: startSite(t, site.Config{Nodes: 1})}
-	a, err := r.site.StartAgent(site.AgentConfig{Host: "victim", TokenFile: r.enrolToken(1), Root: filepath.Join(r.dir, "root")})
+	a, err := r.site.StartAgent(site.AgentConfig{Host: "victim", TokenFile: r.enrollToken(1), Root: filepath.Join(r.dir, "root")})
 	if err != nil {
 		t.Fatal(err)
 	}

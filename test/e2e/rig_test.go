@@ -105,9 +105,9 @@ func (r *rig) call(op client.Op, out any) {
 	}
 }
 
-func (r *rig) enrolToken(uses int) string {
+func (r *rig) enrollToken(uses int) string {
 	r.t.Helper()
-	f, err := r.site.EnrolToken(r.ctx, uses)
+	f, err := r.site.EnrollToken(r.ctx, uses)
 	if err != nil {
 		r.t.Fatal(err)
 	}

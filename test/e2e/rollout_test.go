@@ -73,7 +73,7 @@ func TestRolloutKeepsItsLimitsWhenTheLeaderIsKilled(t *testing.T) {
 }
 
 func (r rolloutRig) startHosts(n int) {
-	token := r.enrolToken(n)
+	token := r.enrollToken(n)
 	for i := range n {
 		name := fmt.Sprintf("web%02d", i)
 		if _, err := r.site.StartAgent(site.AgentConfig{Host: name, TokenFile: token, Root: r.shared(name)}); err != nil {

@@ -38,7 +38,7 @@ func startCopyRig(t *testing.T) *copyRig {
 		Nodes: 1, Host: network.Address, Prefix: []string{"ip", "netns", "exec", network.Name},
 		Dial: func(_ context.Context, _, address string) (net.Conn, error) { return network.Dial(address) },
 	})}
-	_, err := r.site.StartAgent(site.AgentConfig{Host: "web1", TokenFile: r.enrolToken(1), Root: r.root, Prefix: []string{"ip", "netns", "exec", r.machine.Name}})
+	_, err := r.site.StartAgent(site.AgentConfig{Host: "web1", TokenFile: r.enrollToken(1), Root: r.root, Prefix: []string{"ip", "netns", "exec", r.machine.Name}})
 	if err != nil {
 		t.Fatal(err)
 	}

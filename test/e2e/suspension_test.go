@@ -54,9 +54,9 @@ func TestSuspendedOrganizationGetsItsChangesOnceAfterItIsResumed(t *testing.T) {
 	}
 }
 
-// hostWithLines enrols an agent in the site's organization, and installs the application of killApplication.
+// hostWithLines enrolls an agent in the site's organization, and installs the application of killApplication.
 func (r *rig) hostWithLines(host string) *killRig {
-	a, err := r.site.StartAgent(site.AgentConfig{Host: host, TokenFile: r.enrolToken(1), Root: filepath.Join(r.dir, host+"-root")})
+	a, err := r.site.StartAgent(site.AgentConfig{Host: host, TokenFile: r.enrollToken(1), Root: filepath.Join(r.dir, host+"-root")})
 	if err != nil {
 		r.t.Fatal(err)
 	}

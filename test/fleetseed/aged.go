@@ -56,8 +56,8 @@ func NewAged(ctx context.Context, store *Offline, name string, hosts, planned in
 		return nil, fmt.Errorf("create the applications: %w", err)
 	}
 	for i := range hosts { // one after the other, since all write the row of their token
-		if err := store.Update(ctx, func(tx *state.Tx) error { return a.enrol(tx, i) }); err != nil {
-			return nil, fmt.Errorf("enrol %s: %w", Name(i), err)
+		if err := store.Update(ctx, func(tx *state.Tx) error { return a.enroll(tx, i) }); err != nil {
+			return nil, fmt.Errorf("enroll %s: %w", Name(i), err)
 		}
 		if err := a.work(ctx, i); err != nil {
 			return nil, err
@@ -78,7 +78,7 @@ func (a *Aged) createShared(tx *state.Tx, name string) error {
 			return err
 		}
 		a.envs[i] = env.ID
-		_, err = orchestrate.CreateEnrolToken(tx, env.ID, env.ID, publicKey(env.ID), 0, time.Time{}, "admin")
+		_, err = orchestrate.CreateEnrollToken(tx, env.ID, env.ID, publicKey(env.ID), 0, time.Time{}, "admin")
 		if err = errors.Join(err, orchestrate.SetTokenHosts(tx, a.org, env.ID, "", true)); err != nil {
 			return err
 		}
@@ -117,7 +117,7 @@ func publicKey(seed string) ed25519.PublicKey {
 
 func agentOf(h *model.HostRow) string { return "agent-" + h.ID }
 
-func (a *Aged) enrol(tx *state.Tx, i int) (err error) {
+func (a *Aged) enroll(tx *state.Tx, i int) (err error) {
 	env := a.envs[min(i/a.planned, 1)]
 	doc := model.Host{Name: Name(i), Applications: agedApplications(), Labels: model.Labels{"tier": role(i)}}
 	if a.hosts[i], err = orchestrate.CreateHost(tx, a.org, env, doc); err != nil {
@@ -127,7 +127,7 @@ func (a *Aged) enrol(tx *state.Tx, i int) (err error) {
 	if err := inventory.Put(tx, h, model.DocumentFacts, factsOf(i)); err != nil {
 		return err
 	}
-	_, err = orchestrate.Enrol(tx, orchestrate.Enrolment{TokenID: env, AgentID: agentOf(h), PublicKey: publicKey(h.ID), SealingKey: publicKey(env), Name: h.Name})
+	_, err = orchestrate.Enroll(tx, orchestrate.Enrollment{TokenID: env, AgentID: agentOf(h), PublicKey: publicKey(h.ID), SealingKey: publicKey(env), Name: h.Name})
 	return errors.Join(err, agents.RecordPresence(tx, []agents.Transition{{AgentID: agentOf(h), Up: true, Version: "1.10.0", Journal: "J"}}))
 }
 

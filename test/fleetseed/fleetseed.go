@@ -1,5 +1,5 @@
 // Package fleetseed fills an organization with many hosts for benchmarks and tests. It writes their rows directly, since
-// thousands of agents would take minutes to enrol.
+// thousands of agents would take minutes to enroll.
 package fleetseed
 
 import (

@@ -57,18 +57,18 @@ func TestAdaptingApplicationsOnAGuest(t *testing.T) {
 	r := start(t)
 	r.offer(strings.Fields(adaptingPackages)...)
 	r.sh("apt-get -qy install curl")
-	r.behaviour("InstallFromOneFileAndASecondRunChangesNothing", installsExamples)
+	r.behavior("InstallFromOneFileAndASecondRunChangesNothing", installsExamples)
 	if t.Failed() {
 		return
 	}
-	r.behaviour("SiteIsAddedAndRemovedWithAReload", reloadsForSites)
-	r.behaviour("OptionRestartsPostgreSQLWithoutAHandler", restartsForOptions)
-	r.behaviour("InvalidContentLeavesTheOldFile", keepsValidContent)
-	r.behaviour("DatabaseNameRunsNoCode", runsNoCode)
-	r.behaviour("ModuleOfAnsibleCorrectsAPassword", correctsPassword)
-	r.behaviour("DroppedDatabaseIsDriftAndReturnsOffline", restoresDatabase)
-	r.behaviour("ChangedFactsRewriteAFileAndRemoveNothing", followsFacts)
-	r.behaviour("UninstallKeepsTheDatabase", func(r *rig) {
+	r.behavior("SiteIsAddedAndRemovedWithAReload", reloadsForSites)
+	r.behavior("OptionRestartsPostgreSQLWithoutAHandler", restartsForOptions)
+	r.behavior("InvalidContentLeavesTheOldFile", keepsValidContent)
+	r.behavior("DatabaseNameRunsNoCode", runsNoCode)
+	r.behavior("ModuleOfAnsibleCorrectsAPassword", correctsPassword)
+	r.behavior("DroppedDatabaseIsDriftAndReturnsOffline", restoresDatabase)
+	r.behavior("ChangedFactsRewriteAFileAndRemoveNothing", followsFacts)
+	r.behavior("UninstallKeepsTheDatabase", func(r *rig) {
 		r.muster("host", "uninstall", host, "postgresql", "--wait")
 		r.sh("test ! -e /usr/lib/postgresql/15/bin/postgres; test -d /var/lib/postgresql/15/main/base/$(cat /root/shop.oid)")
 	})

@@ -4,7 +4,7 @@ package machine
 
 import "testing"
 
-func TestEnforcementHonoursPausesAndGivesUp(t *testing.T) {
+func TestEnforcementHonorsPausesAndGivesUp(t *testing.T) {
 	r := start(t)
 	r.offerDebs(configuredDeb("1"))
 	r.install(daemonApplication, "conf", "described")

@@ -59,10 +59,10 @@ func (r *rig) paste(command string, status int, parts ...string) {
 	r.contains(string(out), parts...)
 }
 
-// createToken returns what muster enrol-token create prints to standard output.
+// createToken returns what muster enroll-token create prints to standard output.
 func (r *rig) createToken(flags ...string) string {
 	r.t.Helper()
-	return regexp.MustCompile(`.*muster-enrol-1.*`).FindString(r.muster(append([]string{"enrol-token", "create"}, flags...)...))
+	return regexp.MustCompile(`.*muster-enroll-1.*`).FindString(r.muster(append([]string{"enroll-token", "create"}, flags...)...))
 }
 
 func TestInstallScriptInstallsUpgradesAndRemovesAgent(t *testing.T) {
@@ -93,7 +93,7 @@ func TestInstallScriptInstallsUpgradesAndRemovesAgent(t *testing.T) {
 	r.paste("runuser -u bob sh <<'END'\n"+line+"\nEND", 0, "enrolled as host web1")
 	r.waitMuster([]string{"host", "show", host, "-o", "wide"}, "READY", "base", "role=web")
 	r.expect("echo $(cat /home/ann/f /tmp/limits; stat -c %a /usr/bin/tool; findmnt -no SOURCE /mnt)", "helloNoNewPrivs: 0 Seccomp: 2 4755 tool")
-	r.expect("journalctl | grep -rls muster-enrol-1 - /etc /tmp /var/log /var/lib/muster-agent || :", "")
+	r.expect("journalctl | grep -rls muster-enroll-1 - /etc /tmp /var/log /var/lib/muster-agent || :", "")
 	r.write("/etc/muster-agent/agent.yaml", "bus:\n- amqps://old\n# mine\nlog-level: info")
 	r.paste(line, 0, "enrolled already")
 	r.expect("cat /etc/muster-agent/agent.yaml", "# mine\nlog-level: info\nbus: [\""+r.site.Nodes[0].BusURL()+"\"]")
@@ -114,7 +114,7 @@ func TestInstallScriptInstallsUpgradesAndRemovesAgent(t *testing.T) {
 	r.write("/root/token", r.createToken("--token-only", "--expires", "1ms"))
 	r.paste(piped+"--token-file /root/token", 1, "token expired", "run this again")
 	r.write("/root/token", line+"\n")
-	r.paste("script -qec '"+piped+"' /dev/null < /root/token", 0, "Enrolment token", "enrolled as host web2")
+	r.paste("script -qec '"+piped+"' /dev/null < /root/token", 0, "Enrollment token", "enrolled as host web2")
 	r.contains(r.sh("rpm -q muster-agent"), "1.1.0")
 	r.waitMuster([]string{"host", "show", "web2", "-o", "wide"}, "READY", "base", "role=web")
 	r.paste(piped+"--uninstall", 0, "removed")
@@ -159,13 +159,13 @@ func (r *rig) useDebianPackages() {
 		login     = "export MUSTER_USER=admin MUSTER_PASSWORD_FILE=/var/lib/muster/admin-password MUSTER_ORGANIZATION=acme MUSTER_ENVIRONMENT=Prod\n"
 		connected = "systemctl show -P StatusText muster-agent | grep ^Connected"
 	)
-	r.paste("apt-get -qqy install /root/old/*.deb", 0, "To enrol this machine", "To run a node here")
+	r.paste("apt-get -qqy install /root/old/*.deb", 0, "To enroll this machine", "To run a node here")
 	r.expect("systemd-analyze verify --man=no muster.service muster-agent.service 2>&1 | grep muster || pgrep muster || :", "")
 	r.sh(login + `echo 'advertise: 127.0.0.1' >> /etc/muster/server.yaml
 systemctl enable --now muster
 muster organization create acme
 muster environment create Prod
-muster enrol-token create > /etc/muster-agent/token
+muster enroll-token create > /etc/muster-agent/token
 echo 'bus: amqps://localhost:5671' > /etc/muster-agent/agent.yaml
 systemctl start muster-agent`)
 	r.waitSh(connected)
@@ -217,7 +217,7 @@ func (r *rig) useRPMPackages(manager string, old, newer []string) {
 	build := r.t.TempDir()
 	r.onHost("sh", "-ec", `cd "$0"; printf '%s\n' Name:base Version:1 Release:1 Summary:base License:MIT %description %files > spec
 rpmbuild -bb -D "_topdir $0" -D "_rpmfilename base.rpm" spec`, build)
-	r.contains(run("install", append(old, build+"/RPMS/base.rpm")...), "To enrol this machine")
+	r.contains(run("install", append(old, build+"/RPMS/base.rpm")...), "To enroll this machine")
 	inRoot("mkdir /var/lib/muster-agent; touch /var/lib/muster-agent/keys.json /etc/muster-agent/agent.yaml; echo '# mine' >> /etc/muster/server.yaml")
 	run("install", newer...)
 	r.contains(inRoot("muster-agent version; cat /var/lib/muster-agent/keys.json /etc/muster*/*.yaml; ls /usr/share/muster/agent"), "agent 1.1.0", "# mine", "arm64.rpm")

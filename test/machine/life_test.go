@@ -35,7 +35,7 @@ func (r *rig) startService(name string) {
 
 func (r *rig) manyUseToken() string {
 	r.t.Helper()
-	file, err := r.site.EnrolToken(r.t.Context(), 10)
+	file, err := r.site.EnrollToken(r.t.Context(), 10)
 	r.must(err)
 	text, err := os.ReadFile(file)
 	r.must(err)
@@ -124,7 +124,7 @@ func TestReinstalledMachineKeepsItsHost(t *testing.T) {
 	r := startNode(t)
 	shared := r.manyUseToken()
 	r.bootWithService(host, shared)
-	r.contains(r.sh("muster-agent doctor"), "the token can enrol this machine", "not running")
+	r.contains(r.sh("muster-agent doctor"), "the token can enroll this machine", "not running")
 	r.musterFails("host", "show", host)
 	r.startService(host)
 	r.contains(r.sh("muster-agent doctor; muster-agent status"), "has its queue", "The agent is running")
@@ -135,10 +135,10 @@ func TestReinstalledMachineKeepsItsHost(t *testing.T) {
 	r.muster("host", "reapply", host, "a", "f")
 
 	r.bootWithService(host, shared)
-	r.contains(r.sh("! muster-agent doctor"), "muster machine reenrol web1")
-	r.contains(r.muster("machine", "reenrol", host), "/agent/install.sh")
-	token, _, _ := strings.Cut(r.muster("machine", "reenrol", host, "--token-only"), "\n")
-	r.contains(r.sh("! timeout 120 muster-agent run"), "refused", "muster machine reenrol web1") // the host has no agent now
+	r.contains(r.sh("! muster-agent doctor"), "muster machine reenroll web1")
+	r.contains(r.muster("machine", "reenroll", host), "/agent/install.sh")
+	token, _, _ := strings.Cut(r.muster("machine", "reenroll", host, "--token-only"), "\n")
+	r.contains(r.sh("! timeout 120 muster-agent run"), "refused", "muster machine reenroll web1") // the host has no agent now
 	r.sh("test ! -e /etc/f")
 	r.write(agentToken, token)
 	r.startService(host)
@@ -158,7 +158,7 @@ func TestCopiedMachineCannotActAsTheOriginal(t *testing.T) {
 	const state = "/var/lib/muster-agent"
 	r.must(os.CopyFS(r.guest.Root+state, os.DirFS(original.Root+state)))
 	for _, command := range []string{"run", "doctor"} {
-		r.contains(r.sh("! timeout 120 muster-agent "+command), "belongs to another machine", "muster enrol-token create")
+		r.contains(r.sh("! timeout 120 muster-agent "+command), "belongs to another machine", "muster enroll-token create")
 	}
 
 	r.write("/root/id", originalID)

@@ -16,14 +16,14 @@ func TestAgentDoesNoHarm(t *testing.T) {
 	r.install(`{"name":"shared","drift":"enforce","directories":[{"name":"d","path":"/srv/owned","owner":"gone"}],"resources":[
 		{"collection":"ini","name":"p","attributes":{"path":"/etc/db.ini","key":"password","value":"new"}},
 		{"collection":"lines","name":"l","attributes":{"path":"/etc/list","line":"ours"}}]}`)
-	r.behaviour("NothingIsWrittenOrStartedWhileItsMountIsMissing", missingMount)
-	r.behaviour("CorrectionDoesNotCreateASharedFileThatWasFound", func(r *rig) {
+	r.behavior("NothingIsWrittenOrStartedWhileItsMountIsMissing", missingMount)
+	r.behavior("CorrectionDoesNotCreateASharedFileThatWasFound", func(r *rig) {
 		r.sh("mv /etc/db.ini /etc/db.bak")
 		r.waitMuster([]string{"drift", "list", host, "-o", "json"}, "the correction waits: /etc/db.ini is missing")
 		r.sh("test ! -e /etc/db.ini; sed -i s/new/edited/ /etc/db.bak; mv /etc/db.bak /etc/db.ini")
 		r.waitSh("grep -x password=new /etc/db.ini")
 	})
-	r.behaviour("CorrectionWaitsForTheProgramThatWritesTheFile", func(r *rig) {
+	r.behavior("CorrectionWaitsForTheProgramThatWritesTheFile", func(r *rig) {
 		r.sh("mkfifo /run/go; systemd-run -q sh -c '(echo first; cat /run/go; echo last) >/etc/list'")
 		r.waitMuster([]string{"drift", "list", host, "-o", "json"}, "another program has /etc/list open for writing")
 		r.sh("echo second >/run/go")
@@ -31,9 +31,9 @@ func TestAgentDoesNoHarm(t *testing.T) {
 		r.expect("xargs </etc/list", "first second last ours")
 	})
 	r.sh("userdel gone") // its report takes a while
-	r.behaviour("RenamedEntrySurvivesTheReleaseOfItsOldName", renamedEntry)
-	r.behaviour("FailedStartHasTheJournalAndTheOldServiceRunsAgain", failedSuccessor)
-	r.behaviour("DeletedUserIsDriftOfWhatItOwns", func(r *rig) {
+	r.behavior("RenamedEntrySurvivesTheReleaseOfItsOldName", renamedEntry)
+	r.behavior("FailedStartHasTheJournalAndTheOldServiceRunsAgain", failedSuccessor)
+	r.behavior("DeletedUserIsDriftOfWhatItOwns", func(r *rig) {
 		r.contains(r.waitDrift(1), "directories/d", "does not exist")
 	})
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/muster-hq/muster/test/guest"
 )
 
-// behaviour runs a subtest on the rig's guest.
-func (r *rig) behaviour(name string, test func(r *rig)) {
+// behavior runs a subtest on the rig's guest.
+func (r *rig) behavior(name string, test func(r *rig)) {
 	r.t.Run(name, func(t *testing.T) {
 		sub := *r
 		sub.t = t
@@ -41,12 +41,12 @@ func (r *rig) uninstallAsPredicted(args string, lines ...string) {
 
 func TestUninstallOfFilesAndAccounts(t *testing.T) {
 	r := start(t)
-	r.behaviour("RestoresWhatWasThereAndRemovesTheRest", restoresFiles)
-	r.behaviour("KeepsDataAndItsOwner", keepsData)
-	r.behaviour("RestoresAccountsAndRemovesUnusedOnes", restoresAccounts)
-	r.behaviour("RestoresOldPathOfRenamedApplication", restoresOldPath)
-	r.behaviour("LeavesWhatFailedInstallNeverChanged", leavesUnreached)
-	r.behaviour("DryRunSaysThatAgentCannotBeAsked", func(r *rig) {
+	r.behavior("RestoresWhatWasThereAndRemovesTheRest", restoresFiles)
+	r.behavior("KeepsDataAndItsOwner", keepsData)
+	r.behavior("RestoresAccountsAndRemovesUnusedOnes", restoresAccounts)
+	r.behavior("RestoresOldPathOfRenamedApplication", restoresOldPath)
+	r.behavior("LeavesWhatFailedInstallNeverChanged", leavesUnreached)
+	r.behavior("DryRunSaysThatAgentCannotBeAsked", func(r *rig) {
 		r.install(`{"name":"down","files":[{"name":"f","path":"/srv/down"}]}`)
 		r.sh("systemctl stop muster-agent")
 		r.waitMuster([]string{"host", "uninstall", host, "down", "--dry-run"}, "is unknown, since the machine cannot be asked")
@@ -157,28 +157,28 @@ func TestUninstallOfPackagesAndServices(t *testing.T) {
 	repo.Use(t, r.guest)
 	repo.Copy(t, r.guest, "/srv/debs")
 	r.sh("apt-get update; apt-get install -y t-old t-conf=1 t-auto-old; apt-mark auto t-auto-old")
-	r.behaviour("KeepsPackageAndRestartsServiceWithOriginalFile", keepsPackage)
-	r.behaviour("RemovesOwnPackageWithItsServiceAndKeepsConffile", removesPackage)
-	r.behaviour("RestoresConffileToVersionOfUpgradedPackage", restoresConffiles)
-	r.behaviour("HandsSharedResourcesToRemainingApplication", handsOver)
-	r.behaviour("RemovesWhatKilledAgentInstalled", func(r *rig) {
+	r.behavior("KeepsPackageAndRestartsServiceWithOriginalFile", keepsPackage)
+	r.behavior("RemovesOwnPackageWithItsServiceAndKeepsConffile", removesPackage)
+	r.behavior("RestoresConffileToVersionOfUpgradedPackage", restoresConffiles)
+	r.behavior("HandsSharedResourcesToRemainingApplication", handsOver)
+	r.behavior("RemovesWhatKilledAgentInstalled", func(r *rig) {
 		r.install(`{"name":"killed","packages":[{"name":"t-dep-kill"},{"name":"t-dep-lib"}]}`)
 		r.muster("host", "uninstall", host, "killed", "--wait")
 		r.expect("test -d /run/killed;"+installedDebs("t-dep"), "")
 	})
-	r.behaviour("RemovesOnlyUnusedDependenciesThatPackageBrought", func(r *rig) {
+	r.behavior("RemovesOnlyUnusedDependenciesThatPackageBrought", func(r *rig) {
 		r.install(`{"name":"auto","packages":[{"name":"t-auto"}]}`)
 		r.install(`{"name":"kept","packages":[{"name":"t-auto-kept"}]}`)
 		r.uninstallAsPredicted("auto", "package t-auto => removed: with t-auto-new\n")
 		r.expect(installedDebs("t-auto"), "t-auto-deep=1\nt-auto-kept=1\nt-auto-old=1")
 	})
-	r.behaviour("PurgesWhatWasThere", func(r *rig) {
+	r.behavior("PurgesWhatWasThere", func(r *rig) {
 		r.muster("host", "install", host, "old", "--wait")
 		r.uninstallAsPredicted("old --purge", "package t-old => removed: with its configuration", "/etc/t-old.conf => removed: with package t-old")
 		r.expect("test ! -e /etc/t-old.conf; systemctl is-active t-old || "+installedDebs("t-old"), "inactive")
 	})
-	r.behaviour("PackageStaysUntilItsSuccessorIsInstalled", replacesPackages)
-	r.behaviour("DryRunShowsRefusedPackages", showsRefusals)
+	r.behavior("PackageStaysUntilItsSuccessorIsInstalled", replacesPackages)
+	r.behavior("DryRunShowsRefusedPackages", showsRefusals)
 }
 
 func keepsPackage(r *rig) {

@@ -57,7 +57,7 @@ func startFarm(t *testing.T) *farm {
 	})}
 	go func() { _ = mirror.Serve(listener) }()
 	t.Cleanup(func() { _ = mirror.Close() })
-	token, err := f.site.EnrolToken(t.Context(), 3)
+	token, err := f.site.EnrollToken(t.Context(), 3)
 	f.must(err)
 	for i := range 3 {
 		web, url := *f.rig, "http://"+f.net.Address+":8099"

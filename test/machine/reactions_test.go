@@ -6,8 +6,8 @@ import "testing"
 
 func TestAbsentAccountsCommandsAndHandlersOnAGuest(t *testing.T) {
 	r := start(t)
-	r.behaviour("AbsentAccountsGoAndComeBack", removesAccounts)
-	r.behaviour("ServiceIsReloadedAndCommandIsEnforcedOffline", reactsOffline)
+	r.behavior("AbsentAccountsGoAndComeBack", removesAccounts)
+	r.behavior("ServiceIsReloadedAndCommandIsEnforcedOffline", reactsOffline)
 }
 
 func removesAccounts(r *rig) {

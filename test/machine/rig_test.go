@@ -53,7 +53,7 @@ func start(t *testing.T, serverArgs ...string) *rig {
 	t.Helper()
 	r := startNode(t, serverArgs...)
 	r.boot(host)
-	token, err := r.site.EnrolToken(t.Context(), 1)
+	token, err := r.site.EnrollToken(t.Context(), 1)
 	r.must(err)
 	r.startAgent(token)
 	r.waitMuster([]string{"host", "show", host, "-o", "wide"}, "READY")

@@ -70,26 +70,26 @@ func TestRollingUpgradeLosesNoRequestAndRepeatsNoStep(t *testing.T) {
 	r.wait("the new version", func() error { return lb.balances("web1 2.0", "web2 2.0", "web3 2.0") })
 }
 
-// startRollingUpgrade applies the example, and enrols its balancer and three web servers.
+// startRollingUpgrade applies the example, and enrolls its balancer and three web servers.
 func (r *rig) startRollingUpgrade(repo *guest.Repo) (lb *rig, webs []*rig) {
 	r.site.Org, r.site.Env = "acme", "Prod"
 	r.must(os.CopyFS(filepath.Join(r.dir, "site"), os.DirFS("../../examples/rolling-upgrade")))
 	r.muster("apply", "-f", "site", "--wait")
-	enrol := func(name, role string) *rig {
+	enroll := func(name, role string) *rig {
 		on := *r
 		on.guest = guest.Boot(r.t, guest.Options{Network: r.net, Hostname: name})
 		repo.Use(r.t, on.guest)
 		on.sh("echo force-unsafe-io >/etc/dpkg/dpkg.cfg.d/test; apt-get update; apt-get -y install shop")
-		token, err := r.asAdministrator("muster", "enrol-token", "create", "--token-only", "--label", "role="+role).Output()
+		token, err := r.asAdministrator("muster", "enroll-token", "create", "--token-only", "--label", "role="+role).Output()
 		r.must(err)
 		on.startAgent(r.local("token", string(token)))
 		r.waitMuster([]string{"host", "list", "state:in-sync role:web,balancer", "-o", "name"}, name)
 		return &on
 	}
 	for _, name := range []string{"web1", "web2", "web3"} {
-		webs = append(webs, enrol(name, "web"))
+		webs = append(webs, enroll(name, "web"))
 	}
-	lb = enrol("lb", "lb")
+	lb = enroll("lb", "lb")
 	r.wait("the health checks of HAProxy", func() error { return lb.balances("web1", "web2", "web3") })
 	lb.waitSh("test -x /usr/local/bin/lbctl")
 	r.waitMuster([]string{"host", "list", "state:in-sync", "-o", "name"}, "lb", "web1", "web2", "web3")

@@ -15,7 +15,7 @@ func TestBrokenTemplateStopsAtTheCanary(t *testing.T) {
 		"unit", unit, "conf", "exec sleep 10000\n")
 	canary := *r
 	r.boot("web2")
-	token, err := r.site.EnrolToken(t.Context(), 1)
+	token, err := r.site.EnrollToken(t.Context(), 1)
 	r.must(err)
 	r.startAgent(token)
 	r.waitMuster([]string{"host", "show", "web2", "-o", "wide"}, "READY")

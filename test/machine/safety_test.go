@@ -10,7 +10,7 @@ import (
 func TestLocalUserGainsNothing(t *testing.T) {
 	r := start(t)
 	r.sh("useradd -m eve")
-	r.behaviour("ByExchangingScript", func(r *rig) {
+	r.behavior("ByExchangingScript", func(r *rig) {
 		r.install(`{"name":"script","files":[{"name":"s","path":"/home/eve/run","owner":"root","mode":"755"}],
 			"handlers":[{"name":"go","do":[{"action":"execute","resource":"file://s"}]}]}`, "s", "#!/bin/sh\necho ours >>/ran\n")
 		r.muster("host", "run-handler", host, "script", "go", "--wait")
@@ -21,7 +21,7 @@ func TestLocalUserGainsNothing(t *testing.T) {
 		}
 		r.expect("cat /ran", "ours")
 	})
-	r.behaviour("ByPlantingFiles", func(r *rig) {
+	r.behavior("ByPlantingFiles", func(r *rig) {
 		r.sh(`install -d -m 1777 /srv/t; cd /srv/t; su eve -c 'touch secret open ~/setuid; chmod 6777 ~/setuid; truncate -s 32M holes
 			mkdir .muster-$(printf secret | sha256sum | cut -c-16)'`)
 		inode := r.sh("stat -c %i /srv/t/open")
@@ -33,7 +33,7 @@ func TestLocalUserGainsNothing(t *testing.T) {
 		r.muster("host", "uninstall", host, "planted", "--wait")
 		r.expect("stat -c '%U %s' /srv/t/holes", "eve 33554432")
 	})
-	r.behaviour("ByRedirectingHome", func(r *rig) {
+	r.behavior("ByRedirectingHome", func(r *rig) {
 		r.sh("su eve -c 'ln -s /etc ~/homes'")
 		app := r.create(`{"name":"home","users":[{"name":"worker","home":"/home/eve/homes/worker"}]}`)
 		r.contains(r.musterFails("host", "install", host, app, "--wait"), "unsafe path")

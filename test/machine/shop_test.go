@@ -26,20 +26,20 @@ func TestShopBalancesOverTheHostsOfItsRole(t *testing.T) {
 	r.must(os.CopyFS(filepath.Join(r.dir, "shop"), os.DirFS("../../examples/shop")))
 	repo := guest.NewRepo(t)
 	repo.Fetch(t, "nginx", "haproxy", "sudo")
-	enrol := func(name, role string) *rig {
+	enroll := func(name, role string) *rig {
 		on := *r
 		on.guest = guest.Boot(t, guest.Options{Network: r.net, Hostname: name})
 		repo.Use(t, on.guest)
 		on.sh("echo force-unsafe-io >/etc/dpkg/dpkg.cfg.d/test")
-		token, err := r.asAdministrator("muster", "enrol-token", "create", "--token-only", "--label", "role="+role).Output()
+		token, err := r.asAdministrator("muster", "enroll-token", "create", "--token-only", "--label", "role="+role).Output()
 		r.must(err)
 		on.startAgent(r.local("token", string(token)))
 		r.waitMuster([]string{"host", "show", name, "-o", "wide"}, "READY")
 		return &on
 	}
-	lb := enrol("lb", "lb")
+	lb := enroll("lb", "lb")
 	for _, name := range []string{"web1", "web2", "web3"} {
-		enrol(name, "web")
+		enroll(name, "web")
 	}
 
 	r.muster("apply", "-f", "shop", "--wait")
@@ -50,7 +50,7 @@ func TestShopBalancesOverTheHostsOfItsRole(t *testing.T) {
 		t.Errorf("the second apply wrote: %s", out)
 	}
 
-	web4 := enrol("web4", "web")
+	web4 := enroll("web4", "web")
 	r.wait("web4 to be a backend", func() error { return lb.balances("web1", "web2", "web3", "web4") })
 	r.muster("host", "label", "web4", "role-", "--wait")
 	web4.sh("test ! -e /usr/sbin/nginx; id ops")

@@ -91,14 +91,14 @@ func (r rig) startPrometheusOfOrganization() prometheus {
 		"acme", r.Org, "scheme: https", "scheme: http", "muster.example.com", r.Nodes[0].HTTP, "/etc/prometheus/muster-key", file)
 }
 
-// work enrols an agent, and causes a delivery, a change that succeeds and one that fails.
+// work enrolls an agent, and causes a delivery, a change that succeeds and one that fails.
 func (p prometheus) work(bus string) *site.Agent {
 	receiver := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	p.t.Cleanup(receiver.Close)
 	p.call("webhooks.create", p.Params(), map[string]any{
 		"name": "hook", "protocol": "HTTP", "serverName": "127.0.0.1", "port": receiver.Listener.Addr().(*net.TCPAddr).Port, "path": "/", "method": "POST", "events": []string{"host.*"},
 	}, nil)
-	token, err := p.EnrolToken(p.t.Context(), 1)
+	token, err := p.EnrollToken(p.t.Context(), 1)
 	p.must(err)
 	root := filepath.Join(filepath.Dir(token), "root")
 	agent, err := p.StartAgent(site.AgentConfig{Host: "web1", TokenFile: token, Root: root, Buses: []string{bus}})

@@ -209,7 +209,7 @@ func (r rig) otherOwners() {
 	ctx := r.t.Context()
 	c, id := r.launch(moto.Image, nil)
 	other := c
-	other.Owner.Organization = "neighbour"
+	other.Owner.Organization = "neighbor"
 	r.fails(r.Destroy(ctx, other), true, "tags")
 	r.fails(r.Power(ctx, other, drivers.Off), true, "tags")
 	r.fails(r.Delete(ctx, other, drivers.Found{Kind: drivers.KindMachine, Key: c.Key, Owner: c.Owner}), true, "not created by this organization")
@@ -237,7 +237,7 @@ func (r rig) imageLife() {
 	snapshot := moto.Texts(r.Call("DescribeImages", "ImageId.1", found.ID), "snapshotId")[0]
 
 	other := r.call(nil)
-	other.Owner.Organization = "neighbour"
+	other.Owner.Organization = "neighbor"
 	images, err := r.Images(ctx, other)
 	_, findings := r.Check(ctx, other, spec(found.ID, ""))
 	if err != nil || len(images) > 0 || !strings.Contains(fmt.Sprint(findings), "has no image") {

@@ -64,7 +64,7 @@ func (r *rig) throughStreams(uri string, opened func(*framed.Conn)) *drivers.Age
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	r.must(err)
 	node := soleNode{rulestest.New(r.t)}
-	hostID := node.Enrol("a", "hv1")
+	hostID := node.Enroll("a", "hv1")
 	agent, _ := state.Find[model.Agent](node.Local(), model.AgentOfHost(hostID))
 	streams := stream.New(r.t.Context(), stream.Config{
 		Node: node, Limits: limits.Default(), Endpoints: func() ([]string, string, error) { return []string{ln.Addr().String()}, id.Fingerprint(), nil },
@@ -163,7 +163,7 @@ func (s *siteRig) start(cfg site.Config) {
 // startAgent starts the agent of the host hv1 on the hypervisor, and waits for its platform.
 func (s *siteRig) startAgent(uri string, buses ...string) *site.Agent {
 	s.t.Helper()
-	token, err := s.site.EnrolToken(s.t.Context(), 1)
+	token, err := s.site.EnrollToken(s.t.Context(), 1)
 	s.must(err)
 	s.must(os.WriteFile(s.dir+"/agent.yaml", []byte("hypervisor: "+uri+"\n"), 0o600))
 	a, err := s.site.StartAgent(site.AgentConfig{
@@ -190,7 +190,7 @@ func TestHypervisorBehindAFirewallAppearsAndRunsContainers(t *testing.T) {
 	s.must(err)
 	agent := s.startAgent("lxc:///system", s.site.Nodes[1-leader].BusURL()) // so the leader's streams are forwarded
 	s.sh(`muster distribution create debian --setting image=debian.img; muster host create web1 --platform hv1 --distribution debian`)
-	t.Log(s.sh("muster machine provision web1 --wait", "check")) // the agent may enrol before the later steps are recorded
+	t.Log(s.sh("muster machine provision web1 --wait", "check")) // the agent may enroll before the later steps are recorded
 	s.until("muster host show web1 -o wide; muster machine show web1 -o json", "READY", "ip.eth0", "192.168.122.")
 	s.until("muster machine console web1", "systemd")
 	s.sh("muster platform machines hv1", "Dev/web1")

@@ -122,7 +122,7 @@ func (s *siteRig) provisionAndHideToken() {
 		}
 		return true
 	}), "--setting image=debian.img")
-	timeline := s.sh("muster machine provision web1 --wait", "check", "disk", "seed", "define", "start", "enrol")
+	timeline := s.sh("muster machine provision web1 --wait", "check", "disk", "seed", "define", "start", "enroll")
 	s.t.Log(timeline)
 	s.until("muster host show web1 -o wide; muster machine show web1 -o json", "READY", "ip.eth0", "192.168.122.")
 	s.waitForCleanUp()
@@ -208,7 +208,7 @@ func TestProvisioningSurvivesTheLossOfTheLeaderInEachStep(t *testing.T) {
 	s.run("qemu-img", "convert", "-O", "qcow2", s.Pool+"/debian.img", s.dir+"/debian.qcow2")
 	moments := []interruption{
 		{"check", procRefreshPool, ""}, {"image", procUpload, ""}, {"disk", procCloneVolume, ""}, {"seed", procUpload, "muster.token"},
-		{"define", procDefine, ""}, {"start", procStart, ""}, {"enrol", procGetState, ""}, {"clean up", procDeleteVolume, "muster.bus"},
+		{"define", procDefine, ""}, {"start", procStart, ""}, {"enroll", procGetState, ""}, {"clean up", procDeleteVolume, "muster.bus"},
 	}
 	var next, refreshes, uploaded atomic.Int32
 	reached, killed := make(chan struct{}, len(moments)), make(chan struct{})
@@ -250,7 +250,7 @@ func TestProvisioningSurvivesTheLossOfTheLeaderInEachStep(t *testing.T) {
 	s.until("muster host show web1 -o wide", "READY")
 	s.untilInside("web1", "cat /etc/motd", "this is web1")
 	s.waitForCleanUp()
-	t.Log(s.sh("muster host timeline web1", "check", "enrol"))
+	t.Log(s.sh("muster host timeline web1", "check", "enroll"))
 	if domains, disks := s.virsh("list --all --name"), s.inPool("*.fs"); domains != "web1" || len(disks) != 1 {
 		t.Errorf("want one machine, got %q with %v", domains, disks)
 	}
@@ -258,7 +258,7 @@ func TestProvisioningSurvivesTheLossOfTheLeaderInEachStep(t *testing.T) {
 	s.wait(s.leftovers)
 }
 
-func TestVirtualMachineEnrolsByFirmwareAndReportsEvents(t *testing.T) {
+func TestVirtualMachineEnrollsByFirmwareAndReportsEvents(t *testing.T) {
 	s := newRig(t, "qemu").withNodes(1)
 	s.provisionAndHideToken()
 	s.must(lacks(s.virsh("dumpxml web1"), "fwcfg", "<backingStore type='file'"))
@@ -274,7 +274,7 @@ func TestVirtualMachineEnrolsByFirmwareAndReportsEvents(t *testing.T) {
 	s.wait(s.leftovers)
 }
 
-func TestVirtualMachineEnrolsBySeedWithoutUserData(t *testing.T) {
+func TestVirtualMachineEnrollsBySeedWithoutUserData(t *testing.T) {
 	if !optedIn(t) {
 		return
 	}
@@ -288,7 +288,7 @@ func TestVirtualMachineEnrolsBySeedWithoutUserData(t *testing.T) {
 	s.sh("muster machine off web1 --wait; muster machine start web1 --wait") // without the seed
 }
 
-func TestImageOfAVirtualMachineEnrolsAsAnotherHost(t *testing.T) {
+func TestImageOfAVirtualMachineEnrollsAsAnotherHost(t *testing.T) {
 	if !optedIn(t) {
 		return
 	}

@@ -276,18 +276,18 @@ func (s *Site) Leader(ctx context.Context) (int, error) {
 	return leader, err
 }
 
-// EnrolToken creates an enrolment token for the site's environment and returns the file that holds it.
-func (s *Site) EnrolToken(ctx context.Context, uses int) (string, error) {
+// EnrollToken creates an enrollment token for the site's environment and returns the file that holds it.
+func (s *Site) EnrollToken(ctx context.Context, uses int) (string, error) {
 	c, err := s.Client(0)
 	if err != nil {
 		return "", err
 	}
-	var tok spec.EnrolToken
-	op := client.Op{Name: "enroltokens.create", Params: s.Params(), Body: spec.EnrolTokenRequest{Uses: &uses, Expires: "24h"}}
+	var tok spec.EnrollToken
+	op := client.Op{Name: "enrolltokens.create", Params: s.Params(), Body: spec.EnrollTokenRequest{Uses: &uses, Expires: "24h"}}
 	if err := c.Call(ctx, op, &tok); err != nil {
-		return "", fmt.Errorf("make an enrolment token: %w", err)
+		return "", fmt.Errorf("make an enrollment token: %w", err)
 	}
-	f := filepath.Join(s.cfg.Dir, "enrol-"+tok.ID)
+	f := filepath.Join(s.cfg.Dir, "enroll-"+tok.ID)
 	return f, os.WriteFile(f, []byte(tok.Token+"\n"), 0o600)
 }
 

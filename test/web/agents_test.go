@@ -46,13 +46,13 @@ type machineSet struct {
 	roots  map[string]string // by host
 }
 
-// startMachines creates the application web, and enrols hosts with it in Production.
+// startMachines creates the application web, and enrolls hosts with it in Production.
 func startMachines(s *Server, hosts ...string) *machineSet {
 	s.t.Helper()
 	s.Do("POST", "{O}/applications/", siteApplication)
 	s.Upload("{O}/applications/web/files/site.conf/content", siteConfiguration)
 	m := &machineSet{Server: s, dir: quietDir(s.t), roots: map[string]string{}}
-	m.enrol("Production", hosts...)
+	m.enroll("Production", hosts...)
 	return m
 }
 
@@ -67,16 +67,16 @@ func quietDir(t testing.TB) string {
 	return dir
 }
 
-// enrol starts more machines, and waits until they are in sync.
-func (m *machineSet) enrol(environment string, hosts ...string) {
+// enroll starts more machines, and waits until they are in sync.
+func (m *machineSet) enroll(environment string, hosts ...string) {
 	m.t.Helper()
-	m.enrolWith(`{"uses": 0, "applications": ["web"]}`, environment, hosts...)
+	m.enrollWith(`{"uses": 0, "applications": ["web"]}`, environment, hosts...)
 }
 
-// enrolWith is enrol with the request for the token.
-func (m *machineSet) enrolWith(request, environment string, hosts ...string) {
+// enrollWith is enroll with the request for the token.
+func (m *machineSet) enrollWith(request, environment string, hosts ...string) {
 	m.t.Helper()
-	token := decodeAs[struct{ Token, Line string }](m.t, m.Do("POST", "{O}/environments/"+environment+"/enroltokens/", request))
+	token := decodeAs[struct{ Token, Line string }](m.t, m.Do("POST", "{O}/environments/"+environment+"/enrolltokens/", request))
 	if m.driver == nil {
 		bus := regexp.MustCompile(`amqps://[\w.:]+`).FindAllString(token.Line, -1)
 		driver, err := simulate.New(simulate.Options{Dir: m.dir, URLs: bus, Log: slog.New(slog.DiscardHandler), Version: "dev"})

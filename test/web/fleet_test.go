@@ -134,7 +134,7 @@ func TestFilterStaysWhenItsLastHostRecovers(t *testing.T) {
 	waitText(p, ".query .tag, td.host-name", `role:"first one"|web1`)
 }
 
-func TestCancelledInstallOnOfflineHostNeverRuns(t *testing.T) {
+func TestCanceledInstallOnOfflineHostNeverRuns(t *testing.T) {
 	t.Parallel()
 	m := startMachines(lab.Organization(t, "Offline"), "web1")
 	m.Do("POST", "{O}/applications/", `{"name": "cache", "directories": [{"name": "data", "path": "/srv/cache"}]}`)
@@ -150,7 +150,7 @@ func TestCancelledInstallOnOfflineHostNeverRuns(t *testing.T) {
 	p.Click("Cancel remaining hosts")
 	p.See("Running steps finish first")
 	submit(p)
-	waitText(p, ".head .status", "Cancelled")
+	waitText(p, ".head .status", "Canceled")
 
 	// Changes of a host keep their order, so the install would have run before this one.
 	m.power(drivers.Start, "web1")
@@ -161,7 +161,7 @@ func TestCancelledInstallOnOfflineHostNeverRuns(t *testing.T) {
 	submit(p)
 	m.WaitFor("{O}/rollouts/?limit=1", `"state":"succeeded"`)
 	if _, err := os.Stat(m.roots["web1"] + "/srv/cache"); !os.IsNotExist(err) {
-		t.Errorf("the cancelled install has run: %v", err)
+		t.Errorf("the canceled install has run: %v", err)
 	}
 }
 

@@ -82,14 +82,14 @@ func startFakeMachine(s *Server, host, kernel, openssl string) {
 	s.t.Helper()
 	ctx, log := s.t.Context(), slog.New(slog.DiscardHandler)
 	m := &fakeMachine{kernel: kernel, installed: map[string]string{"curl": "8.14.1-1", "openssl": openssl}}
-	answer := decodeAs[struct{ Token, Line string }](s.t, s.Do("POST", "{E}/enroltokens/", "{}"))
+	answer := decodeAs[struct{ Token, Line string }](s.t, s.Do("POST", "{E}/enrolltokens/", "{}"))
 	bus := regexp.MustCompile(`amqps://[\w.:]+`).FindAllString(answer.Line, -1)
-	token, err := wire.ParseEnrolToken(answer.Token)
+	token, err := wire.ParseEnrollToken(answer.Token)
 	must(s.t, err)
 	st, err := agent.OpenState(quietDir(s.t))
 	must(s.t, err)
 	s.t.Cleanup(func() { st.Close() })
-	must(s.t, agent.Enrol(ctx, st, agent.EnrolOptions{Log: log, URLs: bus, Token: token, Name: host, Inventory: m.Facts()}))
+	must(s.t, agent.Enroll(ctx, st, agent.EnrollOptions{Log: log, URLs: bus, Token: token, Name: host, Inventory: m.Facts()}))
 	a, err := agent.Open(agent.Options{Log: log, State: st.Dir, Identity: *st.Identity, Key: st.Key, Version: "dev", Inventory: m, Patcher: m})
 	must(s.t, err)
 	var wg sync.WaitGroup

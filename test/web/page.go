@@ -309,7 +309,7 @@ func (p *Page) Theme(name string) {
 	p.Eval("new Promise(requestAnimationFrame)")
 }
 
-// Axe checks the accessibility of the screen: all rules in the light theme, and those about colour in the dark one, too.
+// Axe checks the accessibility of the screen: all rules in the light theme, and those about color in the dark one, too.
 func (p *Page) Axe() {
 	p.t.Helper()
 	p.Settle()

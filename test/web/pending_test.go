@@ -25,7 +25,7 @@ func askToJoin(t *testing.T, m *machineSet, name string) (code func() string) {
 	var wg sync.WaitGroup
 	t.Cleanup(func() { cancel(); wg.Wait(); st.Close() })
 	wg.Go(func() {
-		o := agent.EnrolOptions{Log: slog.New(slog.DiscardHandler), URLs: regexp.MustCompile(`amqps://[\w.:]+`).FindAllString(settings.Line, -1), Name: name}
+		o := agent.EnrollOptions{Log: slog.New(slog.DiscardHandler), URLs: regexp.MustCompile(`amqps://[\w.:]+`).FindAllString(settings.Line, -1), Name: name}
 		_ = agent.Discover(ctx, st, o, agent.Discovery{Name: settings.Discover, Trust: settings.Trust}) // the test ends it
 	})
 	return func() string {

@@ -15,7 +15,7 @@ func BenchmarkPictures(b *testing.B) {
 	m := startMachines(lab.Organization(b, "Acme"), hosts...)
 	m.Do("POST", "{O}/environments/", `{"name": "Staging"}`)
 	staging := numberedHosts("preview", 12)
-	m.enrol("Staging", staging...)
+	m.enroll("Staging", staging...)
 	m.edit(staging[:4]...)
 	must(b, os.Chmod(m.file(staging[0]), 0o600))
 	m.block(hosts[11], hosts[37], hosts[60])

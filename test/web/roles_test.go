@@ -24,7 +24,7 @@ func TestMachineGetsAndLosesApplicationWithLabelOfRole(t *testing.T) {
 	p.See("1 setting")
 	inspect(p, "roles")
 
-	m.enrolWith(`{"labels": {"role": "web"}}`, "Production", "web5")
+	m.enrollWith(`{"labels": {"role": "web"}}`, "Production", "web5")
 	if text := m.read("web5"); !strings.Contains(text, "listen 8080;") {
 		t.Errorf("the file is %s", text)
 	}

@@ -24,7 +24,7 @@ func startAgent(s *Server, host, config string) (root string) {
 	s.t.Helper()
 	dir := s.t.TempDir()
 	root = filepath.Join(dir, "root")
-	token := decodeAs[struct{ Token, Line string }](s.t, s.Do("POST", "{E}/enroltokens/", "{}"))
+	token := decodeAs[struct{ Token, Line string }](s.t, s.Do("POST", "{E}/enrolltokens/", "{}"))
 	bus := regexp.MustCompile(`amqps://[\w.:]+`).FindString(token.Line)
 	must(s.t, os.WriteFile(filepath.Join(dir, "token"), []byte(token.Token), 0o600))
 	must(s.t, os.WriteFile(filepath.Join(dir, "agent.yaml"), fmt.Appendf(nil, "bus: %s\nname: %s\n%s\n", bus, host, config), 0o600))

@@ -82,7 +82,7 @@ func (all sets) chain(direction string) []string {
 	if len(rules)+len(policies) == 0 {
 		return nil
 	}
-	// Without these, a machine loses its addresses and neighbours some time after the change was confirmed.
+	// Without these, a machine loses its addresses and neighbors some time after the change was confirmed.
 	const discovery = "icmpv6 type { nd-router-solicit, nd-router-advert, nd-neighbor-solicit, nd-neighbor-advert, mld-listener-query, " +
 		"mld-listener-report, mld-listener-done, mld2-listener-report } accept"
 	essential := map[string][]string{

@@ -65,8 +65,8 @@ func TestOpenRC(t *testing.T) {
 	c := detected(t, "openrc", "/run/openrc/softlevel")
 	native := newService(t, c, "native", openRCScript+"command_background=yes\npidfile=/run/$(echo computed).pid\n")
 	t.Run("suite", native.suite)
-	t.Run("native", native.behaviour)
-	t.Run("System V script", newService(t, c, "lsb", lsbScript).behaviour)
+	t.Run("native", native.behavior)
+	t.Run("System V script", newService(t, c, "lsb", lsbScript).behavior)
 	t.Run("own start function", func(t *testing.T) {
 		s := newService(t, c, "own", "#!/sbin/openrc-run\nstart() { start-stop-daemon -S -b -m -p /run/worker.pid -x /usr/bin/NAMEd -- 1000; }\n")
 		s.apply(t, wantOn)
@@ -97,8 +97,8 @@ func TestSystemV(t *testing.T) {
 	c := detected(t, "sysv", "process 1 is init")
 	s := newService(t, c, "lsb", lsbScript)
 	t.Run("suite", s.suite)
-	t.Run("with status", s.behaviour)
-	t.Run("without status", newService(t, c, "old", strings.Replace(lsbScript, "status)", "other)", 1)).behaviour)
+	t.Run("with status", s.behavior)
+	t.Run("without status", newService(t, c, "old", strings.Replace(lsbScript, "status)", "other)", 1)).behavior)
 	t.Run("exit code of status means nothing", func(t *testing.T) {
 		for name, edit := range map[string]*strings.Replacer{
 			"silent": strings.NewReplacer("status)", "other)", "*)", "help)"),
@@ -216,7 +216,7 @@ func (s service) suite(t *testing.T) {
 	}
 }
 
-func (s service) behaviour(t *testing.T) {
+func (s service) behavior(t *testing.T) {
 	s.apply(t, wantOn)
 	t.Run("restart and reload", s.restarts)
 	t.Run("killed daemon", s.killed)

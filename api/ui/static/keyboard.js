@@ -21,8 +21,8 @@ export const shortcuts = [
   { group: "In lists", keys: ["x", "Space"], text: "Select the row", run: () => click("[type=checkbox]") },
   { group: "In lists", keys: ["Enter"], text: "Open the row", run: () => click("a") },
   { group: "In lists", keys: ["e"], text: "Edit the row", run: edit },
-  { group: "In lists", keys: ["["], text: "Open the previous item", run: () => openNeighbour(-1) },
-  { group: "In lists", keys: ["]"], text: "Open the next item", run: () => openNeighbour(1) },
+  { group: "In lists", keys: ["["], text: "Open the previous item", run: () => openNeighbor(-1) },
+  { group: "In lists", keys: ["]"], text: "Open the next item", run: () => openNeighbor(1) },
 ];
 
 /** openPalette opens the palette, and keeps for it what the user types while it loads. */
@@ -75,7 +75,7 @@ function move(step, event) {
   to?.scrollIntoView({ block: "nearest" });
 }
 
-function openNeighbour(step) {
+function openNeighbor(step) {
   const index = visitedList.findIndex((path) => `${pathname.value}/`.startsWith(`${path}/`));
   if (index >= 0 && visitedList[index + step]) navigate(visitedList[index + step], { replace: true });
 }

@@ -53,7 +53,7 @@ const copies = {
 };
 
 const list = {};
-const licences = new Map();
+const licenses = new Map();
 
 /** Records a written file, and the packages of its sources. */
 function record(file, sources) {
@@ -64,7 +64,7 @@ function record(file, sources) {
       .filter((path) => /(^|\/)licen[cs]e[^/]*$/i.test(path))
       .sort()
       .map((path) => readFileSync(`${folder}/${path}`, "utf8"));
-    licences.set(name, `===== ${name} ${version} (${license}) =====\n\n${texts.join("\n")}`);
+    licenses.set(name, `===== ${name} ${version} (${license}) =====\n\n${texts.join("\n")}`);
     return { name, version, license };
   });
   list[file] = { sha256: createHash("sha256").update(readFileSync(`../${file}`)).digest("hex"), packages };
@@ -91,4 +91,4 @@ for (const [file, source] of Object.entries(copies)) {
   record(file, [source]);
 }
 writeFileSync("../static/vendor/vendor.json", `${JSON.stringify(list, null, 2)}\n`);
-writeFileSync("../static/vendor/LICENSES.txt", [...licences.values()].join("\n"));
+writeFileSync("../static/vendor/LICENSES.txt", [...licenses.values()].join("\n"));

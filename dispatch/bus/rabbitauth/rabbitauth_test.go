@@ -130,8 +130,8 @@ func TestHandlerRefusesOtherRequests(t *testing.T) {
 func TestTokenHolderCannotDeclareManyQueues(t *testing.T) {
 	h := rabbitauth.Handler(bus.NewPolicy(oneKey{}, bus.PolicyOptions{}), nil)
 	declare := func(token string, n int) int {
-		form := url.Values{"username": {"enrol." + token}, "vhost": {"/"}, "resource": {"queue"}, "permission": {"configure"},
-			"name": {fmt.Sprintf("enrol.%s.m%d", token, n)}}
+		form := url.Values{"username": {"enroll." + token}, "vhost": {"/"}, "resource": {"queue"}, "permission": {"configure"},
+			"name": {fmt.Sprintf("enroll.%s.m%d", token, n)}}
 		r := httptest.NewRequest(http.MethodPost, "/resource", strings.NewReader(form.Encode()))
 		r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
 		w := httptest.NewRecorder()

@@ -17,10 +17,10 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// enrolWithWeb enrols the agent a1, installs the application web on its host, and returns the id of the host.
-func enrolWithWeb(w *rulestest.World) string {
+// enrollWithWeb enrolls the agent a1, installs the application web on its host, and returns the id of the host.
+func enrollWithWeb(w *rulestest.World) string {
 	w.T.Helper()
-	h := w.Enrol("a1", "h1")
+	h := w.Enroll("a1", "h1")
 	w.Do(func(tx *state.Tx) error {
 		_, err := orchestrate.InstallApplication(tx, w.Org, h, model.ApplicationContext{Application: "web"})
 		return err
@@ -33,7 +33,7 @@ func TestAlertsOutOfOrder(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
 	w.App(rulestest.WebApp)
-	h := enrolWithWeb(w)
+	h := enrollWithWeb(w)
 	at := time.Now()
 	errors := func() int {
 		t.Helper()
@@ -69,7 +69,7 @@ func TestResourceThatCannotBeCheckedIsComplianceError(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
 	w.App(rulestest.WebApp)
-	h := enrolWithWeb(w)
+	h := enrollWithWeb(w)
 	w.Finish(h)
 	w.Set(w.Owner(model.LevelHost, h), model.Setting{Key: "pass", Value: rulestest.Value(`"tr0ub4dor"`), Schema: rulestest.Value(`{"secret":true}`)})
 	at := time.Now()
@@ -96,7 +96,7 @@ func TestSecretsThatPeopleWriteOnMachinesAreMaskedInDrift(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
 	w.App(rulestest.WebApp)
-	h := enrolWithWeb(w)
+	h := enrollWithWeb(w)
 	w.Set(w.Owner(model.LevelHost, h), model.Setting{Key: "pass", Value: rulestest.Value(`"tr0ub4dor"`), Schema: rulestest.Value(`{"secret":true}`)})
 	attributes := map[string]string{"users": "gecos", "repos": "location", "lines": "line"}
 	for kind, attribute := range attributes {
@@ -117,7 +117,7 @@ func TestAlertsAreBounded(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
 	w.App(rulestest.WebApp)
-	h := enrolWithWeb(w)
+	h := enrollWithWeb(w)
 	attrs := map[string]any{"long": strings.Repeat("x", 1<<20), "nested": map[string]string{"y": strings.Repeat("y", 1<<20)}, "mode": "644"}
 	for i := range 500 {
 		attrs[fmt.Sprintf("z%03d", i)] = strings.Repeat("z", 500)
@@ -146,7 +146,7 @@ func TestInventedDriftIsBounded(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
 	w.App(rulestest.WebApp)
-	h := enrolWithWeb(w)
+	h := enrollWithWeb(w)
 	few := agents.ComplianceLimits{Errors: 20, Bytes: 10_000}
 	for i := range 60 {
 		name := fmt.Sprintf("n%02d", i)
@@ -189,7 +189,7 @@ func TestInventedDriftIsBounded(t *testing.T) {
 func TestPresenceTransitions(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
-	h := w.Enrol("a1", "h1")
+	h := w.Enroll("a1", "h1")
 	record := func(ts ...agents.Transition) {
 		t.Helper()
 		w.Do(func(tx *state.Tx) error { return agents.RecordPresence(tx, ts) })
@@ -278,7 +278,7 @@ func TestErrorsOfWhatIsGoneFromAnApplicationGo(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
 	app := w.App(`{"name":"web","packages":[{"name":"kept"},{"name":"gone"}],"services":[{"name":"s","enabled":true}]}`)
-	h := enrolWithWeb(w)
+	h := enrollWithWeb(w)
 	w.Finish(h)
 	w.Do(func(tx *state.Tx) error {
 		for _, name := range []string{"kept", "gone"} {
@@ -314,7 +314,7 @@ func TestDriftOfAFileThatIsRenamed(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
 	app := w.App(`{"name": "web", "files": [{"name": "conf", "path": "/conf"}, {"name": "other", "path": "/other"}]}`)
-	h := enrolWithWeb(w)
+	h := enrollWithWeb(w)
 	since := "" // time of the first report under any name
 	report := func(seq uint64, name string, compliant bool) string {
 		t.Helper()

@@ -12,7 +12,7 @@ import (
 func TestChangeIsDueUntilItsConnectedAgentBeginsIt(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
-	h := w.Enrol("a1", "h1")
+	h := w.Enroll("a1", "h1")
 	expect := func(when string, online int, due *model.Change) agents.Census {
 		t.Helper()
 		c := agents.TakeCensus(w.DB.Local())

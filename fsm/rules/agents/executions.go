@@ -60,7 +60,7 @@ func Halted(r state.Reader, e *model.ExecutionRow) bool {
 		return false
 	}
 	ro, ok := state.Get[model.RolloutRow](r, e.Rollout)
-	return !ok || ro.Halt == model.RolloutPaused || ro.Halt == model.RolloutCancelled
+	return !ok || ro.Halt == model.RolloutPaused || ro.Halt == model.RolloutCanceled
 }
 
 // Overdue returns why an open execution is given up at a time, or "".
@@ -135,7 +135,7 @@ func Killed(r state.Reader, e *model.ExecutionRow) bool {
 // CancelExecution ends an open execution that has not begun.
 func CancelExecution(tx *state.Tx, e *model.ExecutionRow) error {
 	own := *e
-	own.Cancelled, own.Failure = true, "not run: the rollout was cancelled"
+	own.Canceled, own.Failure = true, "not run: the rollout was canceled"
 	return endExecution(tx, &own)
 }
 
@@ -155,7 +155,7 @@ func RecordOutcomes(tx *state.Tx, outcomes []ExecutionOutcome, room int64) (err 
 		if !ok {
 			continue
 		}
-		e.Failure, e.Cancelled, e.ExitStatus = o.Failure, o.Killed && Killed(tx, e), o.ExitStatus
+		e.Failure, e.Canceled, e.ExitStatus = o.Failure, o.Killed && Killed(tx, e), o.ExitStatus
 		if e.Token == "" && e.Epoch == tx.Epoch() && e.Failure == "" {
 			e.Failure = "the agent reported a result without the permission to begin"
 		}
@@ -212,8 +212,8 @@ func ExecutionState(e *model.ExecutionRow) model.RolloutState {
 		return model.RolloutPending
 	case !e.Done:
 		return model.RolloutRunning
-	case e.Cancelled:
-		return model.RolloutCancelled
+	case e.Canceled:
+		return model.RolloutCanceled
 	case e.Failure != "":
 		return model.RolloutFailed
 	}
@@ -229,7 +229,7 @@ func ExecutionWaits(r state.Reader, e *model.ExecutionRow) string {
 	case e.Token != "":
 		return "the " + e.Name + " is running"
 	case Halted(r, e):
-		return "the rollout is paused or cancelled"
+		return "the rollout is paused or canceled"
 	}
 	return cmp.Or(why, "the agent has not begun the "+e.Name+" yet")
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// flight makes random orders: machines enrol and disappear, changes are queued, and orders are created, answered in any order and
+// flight makes random orders: machines enroll and disappear, changes are queued, and orders are created, answered in any order and
 // repeatedly, and expire.
 type flight struct {
 	*rulestest.World
@@ -61,7 +61,7 @@ func (f *flight) step() {
 	orders := state.List[model.Order](view, model.OpenOrders)
 	if len(hosts) < 3 || f.rnd.IntN(25) == 0 {
 		_ = f.Try(func(tx *state.Tx) error {
-			_, err := orchestrate.Enrol(tx, rulestest.Enrolment("any", f.id("agent"), fmt.Sprint("h", f.rnd.IntN(5))))
+			_, err := orchestrate.Enroll(tx, rulestest.Enrollment("any", f.id("agent"), fmt.Sprint("h", f.rnd.IntN(5))))
 			return err
 		})
 		return

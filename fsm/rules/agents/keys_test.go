@@ -99,7 +99,7 @@ func TestRotationsKeepBoundedKeys(t *testing.T) {
 
 func TestReplayedHeartbeatDoesNotBringAnOldSealingKeyBack(t *testing.T) {
 	w := rulestest.New(t)
-	w.Enrol("a", "web1")
+	w.Enroll("a", "web1")
 	trusted := model.OrgPublicKeys{Generation: 1}
 	w.Do(func(tx *state.Tx) error { return agents.RecordKeys(tx, "a", trusted, []byte("new"), 2) })
 	for _, serial := range []uint64{1, 2} {

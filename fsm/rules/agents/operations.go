@@ -19,10 +19,10 @@ func endOperation(tx *state.Tx, row *model.RolloutHostRow, result model.RolloutS
 	if last.State != model.RolloutRunning && !late {
 		return result, reason
 	}
-	if result == model.RolloutCancelled || result == model.RolloutSkipped {
+	if result == model.RolloutCanceled || result == model.RolloutSkipped {
 		// The host is in the middle of its operations, so the next one must not begin.
 		if ro, ok := state.Get[model.RolloutRow](tx.Untracked(), row.Rollout); ok && ro.Outcome == "" {
-			result, reason = model.RolloutFailed, cmp.Or(reason, "its change was cancelled")
+			result, reason = model.RolloutFailed, cmp.Or(reason, "its change was canceled")
 		}
 	}
 	last.State, last.Ended, last.Reason = result, tx.Now(), Truncate(reason, maxReason)

@@ -19,7 +19,7 @@ import (
 func TestOrdersOneAtATimeInOrder(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
-	h := w.Enrol("a1", "h1")
+	h := w.Enroll("a1", "h1")
 	if o := w.Order(h, "none"); o != nil {
 		t.Errorf("an order without a change: %+v", o)
 	}
@@ -50,8 +50,8 @@ func TestOrdersOneAtATimeInOrder(t *testing.T) {
 func TestRepliesThatChangeNothing(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
-	h := w.Enrol("a1", "h1")
-	w.Enrol("a2", "h2")
+	h := w.Enroll("a1", "h1")
+	w.Enroll("a2", "h2")
 	c := w.Draft(h, 2)
 	w.Order(h, "O1")
 	w.Reply("a1", "O1", agents.StepOutcome{Step: 0, OK: true, Output: "first"})
@@ -77,7 +77,7 @@ func TestRepliesThatChangeNothing(t *testing.T) {
 func TestOutcomesAlwaysHaveAText(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
-	h := w.Enrol("a1", "h1")
+	h := w.Enroll("a1", "h1")
 	c := w.Draft(h, 4)
 	w.Order(h, "O1")
 	w.Reply("a1", "O1", agents.StepOutcome{Step: 0, Interrupted: true})
@@ -99,7 +99,7 @@ func TestOutcomesAlwaysHaveAText(t *testing.T) {
 func TestLongOutputsAreTruncated(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
-	h := w.Enrol("a1", "h1")
+	h := w.Enroll("a1", "h1")
 	for name, text := range map[string]string{
 		"plain": strings.Repeat("0123456789", 20_000), "binary": strings.Repeat("\x00\xff\x1b<", 50_000), "wide": strings.Repeat("ü☃", 40_000),
 	} {
@@ -134,7 +134,7 @@ func TestLongOutputsAreTruncated(t *testing.T) {
 func TestChangeWithThousandsOfTasks(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
-	h := w.Enrol("a1", "h1")
+	h := w.Enroll("a1", "h1")
 	const n = 10_000
 	var c *model.Change
 	w.Do(func(tx *state.Tx) (err error) {
@@ -170,7 +170,7 @@ func TestExpiredOrders(t *testing.T) {
 	w := rulestest.New(t)
 	now := time.Now()
 	w.DB.SetClock(func() time.Time { return now })
-	h := w.Enrol("a1", "h1")
+	h := w.Enroll("a1", "h1")
 	c, next := w.Draft(h, 2), w.Draft(h, 1)
 	w.Order(h, "O1")
 	expire := func() (closed bool) {
@@ -211,7 +211,7 @@ func TestExpiredOrders(t *testing.T) {
 func TestOrderThatCannotBeSent(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
-	h := w.Enrol("a1", "h1")
+	h := w.Enroll("a1", "h1")
 	c := w.Draft(h, 1)
 	w.Order(h, "O1")
 	w.Do(func(tx *state.Tx) error { _, err := agents.RefuseOrder(tx, "O1", "too large"); return err })
@@ -230,7 +230,7 @@ func TestOrderThatCannotBeSent(t *testing.T) {
 func TestDeletedInstanceInterruptsItsChange(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
-	h := w.Enrol("a1", "h1")
+	h := w.Enroll("a1", "h1")
 	out, waiting := w.Draft(h, 2), w.Draft(h, 1)
 	w.Order(h, "O1")
 	w.Reply("a1", "O1", agents.StepOutcome{Step: 0, OK: true})
@@ -249,7 +249,7 @@ func TestDeletedInstanceInterruptsItsChange(t *testing.T) {
 	w.WritesNothing("a reply of the forgotten agent", func() {
 		w.Reply("a1", "O1", agents.StepOutcome{Step: 1, OK: true})
 	})
-	if again := w.Enrol("a2", "h1"); again != h {
+	if again := w.Enroll("a2", "h1"); again != h {
 		t.Errorf("the new machine is host %s, not %s", again, h)
 	}
 	if got := document.HostState(w.DB.Local(), h); got != model.HostReady {
@@ -263,7 +263,7 @@ func TestDeletedInstanceInterruptsItsChange(t *testing.T) {
 func TestDeletedChangesTakeTheirOrders(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
-	h := w.Enrol("a1", "h1")
+	h := w.Enroll("a1", "h1")
 	for i, del := range []func(tx *state.Tx) error{
 		func(tx *state.Tx) error { return orchestrate.DeleteChange(tx, w.Org, h, 0) },
 		func(tx *state.Tx) error { return orchestrate.DeleteChanges(tx, w.Org, h, true) },

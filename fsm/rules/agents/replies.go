@@ -108,8 +108,8 @@ func recordTask(c *model.Change, t *model.Task, out StepOutcome) bool {
 		t.Error = model.UndoneText
 	case out.Interrupted:
 		t.Error = model.InterruptedText
-	case out.Skipped && c.Cancelled && !endsInFailure(c.Tasks[:t.OrderNum]):
-		t.Error = CancelledPrefix + "it had not started"
+	case out.Skipped && c.Canceled && !endsInFailure(c.Tasks[:t.OrderNum]):
+		t.Error = CanceledPrefix + "it had not started"
 	case out.Skipped:
 		t.Error = model.SkippedText
 	default:
@@ -118,13 +118,13 @@ func recordTask(c *model.Change, t *model.Task, out StepOutcome) bool {
 	return true
 }
 
-// CancelledPrefix begins the error of a task whose change was cancelled.
-const CancelledPrefix = "cancelled: "
+// CanceledPrefix begins the error of a task whose change was canceled.
+const CanceledPrefix = "canceled: "
 
 // endsInFailure reports whether the last of the tasks failed or was skipped, and not because of a cancellation.
 func endsInFailure(tasks []model.Task) bool {
 	last := len(tasks) - 1
-	return last >= 0 && tasks[last].Status == model.TaskError && !strings.HasPrefix(tasks[last].Error, CancelledPrefix)
+	return last >= 0 && tasks[last].Status == model.TaskError && !strings.HasPrefix(tasks[last].Error, CanceledPrefix)
 }
 
 // deleteUnwatched deletes the compliance errors of resources that the agent no longer watches, since no report would end them. It lists

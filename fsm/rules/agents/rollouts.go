@@ -40,7 +40,7 @@ func HeldBack(r state.Reader, c *model.Change) string {
 }
 
 // MaySend reports whether an order should be created for the first open change of an agent's host. A change of a rollout waits for an
-// agent that is offline: an order in the agent's queue could no longer be cancelled or paused before it begins.
+// agent that is offline: an order in the agent's queue could no longer be canceled or paused before it begins.
 func MaySend(r state.Reader, a *model.Agent) bool {
 	first := FirstOpen(r, a.HostID)
 	if first == nil || Withheld(r, first) != "" {
@@ -57,7 +57,7 @@ func Offline(r state.Reader, a *model.Agent) bool {
 
 // DeleteUnsent deletes an open change that has no order. If it was the host's last in its rollout, the host gets the result and reason.
 func DeleteUnsent(tx *state.Tx, c *model.Change, result model.RolloutState, reason string) error {
-	if result == model.RolloutCancelled {
+	if result == model.RolloutCanceled {
 		if err := recordWithdrawn(tx, c); err != nil {
 			return err
 		}
@@ -88,16 +88,16 @@ func editRolloutHost(tx *state.Tx, c *model.Change) (*model.RolloutHostRow, bool
 	return row, ok && slices.Contains(row.Changes, c.OrderNum)
 }
 
-// settle stores a host of a rollout. Once its changes are done, it gets the result, unless one of them failed or was cancelled.
+// settle stores a host of a rollout. Once its changes are done, it gets the result, unless one of them failed or was canceled.
 func settle(tx *state.Tx, row *model.RolloutHostRow, result model.RolloutState, reason string) error {
 	for _, c := range ChangesOf(tx, row) {
 		switch {
 		case !c.Done:
 			return state.Put(tx, row)
-		case c.Failed() && !c.Cancelled:
+		case c.Failed() && !c.Canceled:
 			result, reason = model.RolloutFailed, ""
 		case c.Failed() && result != model.RolloutFailed:
-			result = model.RolloutCancelled
+			result = model.RolloutCanceled
 		}
 	}
 	if row.State == model.RolloutPending && !row.Follows {

@@ -27,7 +27,7 @@ func newRestored(t *testing.T, before func(r *restoredWorld)) *restoredWorld {
 	w := rulestest.New(t)
 	w.Token("any", 0, time.Time{})
 	w.Do(func(tx *state.Tx) error {
-		_, err := orchestrate.Enrol(tx, rulestest.Enrolment("any", "a1", "h1"))
+		_, err := orchestrate.Enroll(tx, rulestest.Enrollment("any", "a1", "h1"))
 		return err
 	})
 	w.Do(func(tx *state.Tx) error {

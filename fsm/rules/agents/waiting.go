@@ -54,7 +54,7 @@ func ChangeWaits(r state.Reader, first, c *model.Change) string {
 		return why
 	}
 	began, trial := sent && o.Answered, ""
-	if sent && !c.Cancelled {
+	if sent && !c.Canceled {
 		if timeout := lookup.RiskyTimeout(r, c); timeout > 0 {
 			trial = fmt.Sprintf("; it is risky: the agent undoes it unless the machine works within %d s after its last task", timeout)
 		}
@@ -67,8 +67,8 @@ func ChangeWaits(r state.Reader, first, c *model.Change) string {
 		switch {
 		case !deadline.IsZero():
 			why = "rebooting; " + why + "; it must be back by " + showTime(deadline)
-		case c.Cancelled:
-			why = "cancelled, but the agent does not know yet; " + why
+		case c.Canceled:
+			why = "canceled, but the agent does not know yet; " + why
 		case began:
 			why += "; it had begun this change"
 		}
@@ -77,8 +77,8 @@ func ChangeWaits(r state.Reader, first, c *model.Change) string {
 	switch {
 	case !sent:
 		return "about to be sent to the agent"
-	case c.Cancelled:
-		return "cancelled: the agent ends its current task first"
+	case c.Canceled:
+		return "canceled: the agent ends its current task first"
 	case began:
 		return "agent at work since " + showTime(o.Issued) + trial
 	}

@@ -25,7 +25,7 @@ func waits(w *rulestest.World, c *model.Change, want string) {
 func TestChangeSaysHowFarItsAgentIs(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
-	h := w.Enrol("a1", "h1")
+	h := w.Enroll("a1", "h1")
 	w.Connected("a1", true)
 	first, second := w.Draft(h, 2), w.Draft(h, 1)
 	waits(w, first, "about to be sent")
@@ -35,9 +35,9 @@ func TestChangeSaysHowFarItsAgentIs(t *testing.T) {
 	w.Reply("a1", "o1", agents.StepOutcome{Step: 0, OK: true})
 	waits(w, first, "agent at work since "+o.Issued.UTC().Format(time.DateTime))
 	w.Do(func(tx *state.Tx) error { _, err := orchestrate.CancelChange(tx, w.Org, h, first.OrderNum); return err })
-	waits(w, first, "cancelled: the agent ends its current task first")
+	waits(w, first, "canceled: the agent ends its current task first")
 	w.Connected("a1", false)
-	waits(w, first, "cancelled, but the agent does not know yet; agent offline since ")
+	waits(w, first, "canceled, but the agent does not know yet; agent offline since ")
 	w.Reply("a1", "o1", agents.StepOutcome{Step: 1, OK: true})
 	waits(w, first, "")
 }
@@ -45,7 +45,7 @@ func TestChangeSaysHowFarItsAgentIs(t *testing.T) {
 func TestTasksSayWhatTheyWaitFor(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
-	h := w.Enrol("a1", "h1")
+	h := w.Enroll("a1", "h1")
 	c := w.Draft(h, 3)
 	w.Order(h, "o1")
 	w.Reply("a1", "o1", agents.StepOutcome{Step: 0, OK: true})
@@ -58,7 +58,7 @@ func TestTasksSayWhatTheyWaitFor(t *testing.T) {
 func TestChangeSaysThatItsAgentIsOffline(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
-	h := w.Enrol("a1", "h1")
+	h := w.Enroll("a1", "h1")
 	c := w.Draft(h, 1)
 	w.Connected("a1", false)
 	p, _ := state.Get[model.Presence](w.DB.Local(), "a1")
@@ -77,7 +77,7 @@ func TestChangeSaysThatItsAgentIsOffline(t *testing.T) {
 func TestChangeSaysThatNoBrokerWorks(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
-	h := w.Enrol("a1", "h1")
+	h := w.Enroll("a1", "h1")
 	c := w.Draft(h, 1)
 	w.Connected("a1", false) // which nobody can know then
 	since := time.Date(2030, 1, 2, 3, 4, 5, 0, time.UTC)

@@ -101,7 +101,7 @@ func TestHostStates(t *testing.T) {
 func TestReadyHostSaysThatItsAgentIsOffline(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
-	h := w.Enrol("a1", "h1")
+	h := w.Enroll("a1", "h1")
 	w.Connected("a1", true)
 	if doc := w.HostDoc(h); doc.State != model.HostReady || doc.Reason != "" {
 		t.Errorf("with its agent the host is %s: %s", doc.State, doc.Reason)
@@ -115,7 +115,7 @@ func TestReadyHostSaysThatItsAgentIsOffline(t *testing.T) {
 func TestHostSaysWhatFailed(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
-	h := w.Enrol("a1", "h1")
+	h := w.Enroll("a1", "h1")
 	w.Connected("a1", true)
 	c := w.Draft(h, 2)
 	w.Finish(h, 1)

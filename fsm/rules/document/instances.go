@@ -139,17 +139,17 @@ func machineWaits(r state.Reader, i *model.InstanceRow) string {
 	w, ok := state.Get[model.MachineWork](r, i.ID)
 	switch {
 	case !ok && i.Provisioning:
-		return "its agent is to enrol again, with the token of muster machine reenrol or muster machine separate"
+		return "its agent is to enroll again, with the token of muster machine reenroll or muster machine separate"
 	case !ok || !w.Blocks():
 		return ""
 	case w.Question != "" && w.Error == "":
 		return model.WaitsAtQuestion + w.Question
 	case w.Progress != "" && w.Error == "":
 		return w.Progress
-	case w.Step == model.StepEnrol && i.Agentless:
+	case w.Step == model.StepEnroll && i.Agentless:
 		return "the machine is there: its first boot is to report done"
-	case w.Step == model.StepEnrol:
-		return "the machine is there: its agent is to enrol with the machine's own token"
+	case w.Step == model.StepEnroll:
+		return "the machine is there: its agent is to enroll with the machine's own token"
 	case w.Error != "":
 		return string(w.Do) + ": it is tried again at " + model.FormatTime(w.Next) + ": " + w.Error
 	case w.Step == model.StepBoot && w.Do == model.ActionReboot:

@@ -91,7 +91,7 @@ func doDue(tx *state.Tx, key string, now time.Time) error {
 		return nil
 	}
 	c := agents.DriftOf(tx, &q.HostResource)
-	if c == nil { // the agent did not report it again after a restore or a new enrolment
+	if c == nil { // the agent did not report it again after a restore or a new enrollment
 		return agents.CloseQuestion(tx, *q, model.AnswerNone)
 	}
 	q.Reminders++

@@ -246,7 +246,7 @@ func halted(r state.Reader, c *model.Change) bool {
 
 // currentStep describes the step at which an open change is, or returns "" if the change waits.
 func currentStep(r state.Reader, c *model.Change) string {
-	if c.Order == "" || c.Cancelled || agents.HostWaits(r, c.HostID) != "" {
+	if c.Order == "" || c.Canceled || agents.HostWaits(r, c.HostID) != "" {
 		return ""
 	}
 	tasks := lookup.WithTasks(r, c).Tasks

@@ -120,7 +120,7 @@ func TestFleetSelectorErrorsProposeACorrection(t *testing.T) {
 	f := newSeededFleet(t, 2)
 	f.expect(map[string]string{
 		"stat:ready": `!mean "state"`, "evn:prod": `!mean "env"`, "port:80": `!mean "setting.port"`, "tier:web": `!mean "label.tier"`,
-		"lable.tier:web": `!mean "label.tier"`, "colour:red": "!use one of", "state:drift": `!mean "drifted"`, "-env:production": `!mean "prod"`,
+		"lable.tier:web": `!mean "label.tier"`, "color:red": "!use one of", "state:drift": `!mean "drifted"`, "-env:production": `!mean "prod"`,
 		"app:wbe": `!mean "web"`, "label.teir:web": `!mean "tier"`, "setting.prot:80": `!mean "port"`, "fact.kernal:6": `!mean "kernel"`,
 		"agent:ofline": `!mean "offline"`, "role:none": "!no role", "fact.cpus>many": "!is a number", "package.openssl<new": "!not a version",
 		"env>a": "!no order", "address:10/99": "!not a network", "app:": "!value is missing", "fact.cpus > 2": "!without spaces",

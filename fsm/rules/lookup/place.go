@@ -80,7 +80,7 @@ func lastPart(row state.Row, readers []state.Reader) string {
 		return "plans/" + row.ID
 	case *model.RunRow:
 		return collection + row.ID
-	case *model.EnrolToken:
+	case *model.EnrollToken:
 		return collection + row.ID
 	case *model.ContextRow:
 		if app, ok := rowAt((*model.ApplicationRow)(nil).Table(), row.AppID, readers); ok {

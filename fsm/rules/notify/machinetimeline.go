@@ -22,7 +22,7 @@ func MachineNote(tx *state.Tx, i *model.InstanceRow, step, text string) error {
 }
 
 // MachineEntry records e in the timeline of a host, at e.Start or now. A running step continues the machine's current step
-// of that name, or ends the current one as done. The results done, failed and cancelled end the current step.
+// of that name, or ends the current one as done. The results done, failed and canceled end the current step.
 func MachineEntry(tx *state.Tx, hostID string, e model.MachineEntry) error {
 	t, ok := state.Edit[model.MachineTimeline](tx, hostID)
 	if h, exists := state.Get[model.HostRow](tx, hostID); exists {

@@ -29,7 +29,7 @@ func BootLink(r state.Reader, i *model.InstanceRow) (string, error) {
 	return i.HostID + "." + hex.EncodeToString(secret), nil
 }
 
-// InstanceOfBootLink returns the machine that a result of BootLink belongs to, until its agent enrols. Error: NotFound.
+// InstanceOfBootLink returns the machine that a result of BootLink belongs to, until its agent enrolls. Error: NotFound.
 func InstanceOfBootLink(r state.Reader, link string) (*model.InstanceRow, error) {
 	hostID, _, _ := strings.Cut(link, ".")
 	if i, ok := state.Get[model.InstanceRow](r, hostID); ok && isBeingInstalled(r, i) && lookup.OrganizationThere(r, i.OrgID) {
@@ -37,10 +37,10 @@ func InstanceOfBootLink(r state.Reader, link string) (*model.InstanceRow, error)
 			return i, nil
 		}
 	}
-	return nil, model.Errorf(model.NotFound, "this address is invalid: the addresses of an installation work until its agent enrols or its machine is destroyed")
+	return nil, model.Errorf(model.NotFound, "this address is invalid: the addresses of an installation work until its agent enrolls or its machine is destroyed")
 }
 
-// isBeingInstalled is false for a machine that awaits a second enrolment: its old addresses are in logs and on its copies.
+// isBeingInstalled is false for a machine that awaits a second enrollment: its old addresses are in logs and on its copies.
 func isBeingInstalled(r state.Reader, i *model.InstanceRow) bool {
 	w, ok := state.Get[model.MachineWork](r, i.ID)
 	return ok && w.Provisions() && i.Provisioning

@@ -35,12 +35,12 @@ func (u *cleanerWorld) pass(d time.Duration) {
 	u.leader, u.ours = u.leader.Add(d), u.ours.Add(d)
 }
 
-// member enrols an agent and returns its host.
+// member enrolls an agent and returns its host.
 func (u *cleanerWorld) member(agent, host string, up bool) string {
 	u.T.Helper()
 	var id string
 	u.Do(func(tx *state.Tx) error {
-		if _, err := orchestrate.Enrol(tx, rulestest.Enrolment("any", agent, host)); err != nil {
+		if _, err := orchestrate.Enroll(tx, rulestest.Enrollment("any", agent, host)); err != nil {
 			return err
 		}
 		return agents.RecordPresence(tx, []agents.Transition{{AgentID: agent, Up: up, Version: "1"}})

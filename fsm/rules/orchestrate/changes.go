@@ -22,7 +22,7 @@ func QueueChange(tx *state.Tx, hostID string, d plan.Draft) (*model.Change, erro
 	if len(d.Tasks) == 0 {
 		return nil, nil
 	}
-	if i, ok := state.Get[model.InstanceRow](tx, hostID); !ok || i.Provisioning { // everything is installed once the agent enrols
+	if i, ok := state.Get[model.InstanceRow](tx, hostID); !ok || i.Provisioning { // everything is installed once the agent enrolls
 		return nil, nil
 	}
 	if err := CatchUp(tx, hostID); err != nil {
@@ -146,7 +146,7 @@ func abridgedView(r state.Reader, h *model.HostRow, first, c *model.Change, see 
 func changeView(r state.Reader, h *model.HostRow, first, c *model.Change, see plan.See) model.ChangeView {
 	v := model.ChangeView{
 		UUID: c.ID, OrderNum: c.OrderNum, Key: c.ID, Description: c.Description, Organization: lookup.OrganizationName(r, h.OrgID),
-		Host: h.Name, Created: model.FormatTime(c.Created), Actor: c.Actor, Done: c.Done, Cancelled: c.Cancelled, From: c.Cause,
+		Host: h.Name, Created: model.FormatTime(c.Created), Actor: c.Actor, Done: c.Done, Canceled: c.Canceled, From: c.Cause,
 		Waiting: agents.ChangeWaits(r, first, c), Started: model.FormatTime(c.Started), Ended: model.FormatTime(c.Ended), Warnings: c.Warnings,
 	}
 	if ro, ok := state.Get[model.RolloutRow](r, c.Rollout); ok {
@@ -233,7 +233,7 @@ func DeleteChange(tx *state.Tx, orgID, hostID string, num int) error {
 
 // deleteUnsent deletes a change that was not begun.
 func deleteUnsent(tx *state.Tx, c *model.Change) error {
-	return agents.DeleteUnsent(tx, c, model.RolloutCancelled, "its change was deleted")
+	return agents.DeleteUnsent(tx, c, model.RolloutCanceled, "its change was deleted")
 }
 
 // deleteChangeRow deletes a processed change and its order.
@@ -275,10 +275,10 @@ func CancelChange(tx *state.Tx, orgID, hostID string, num int) (*model.Change, e
 		return nil, model.Errorf(model.Conflict, "change %d is processed already: there is nothing to cancel", num)
 	}
 	c, _ := agents.EditChange(tx, found.ID)
-	if c.Cancelled {
+	if c.Canceled {
 		return c, nil
 	}
-	c.Cancelled = true
+	c.Canceled = true
 	if o, ok := state.Edit[model.Order](tx, c.Order); ok && !o.Done {
 		o.Cancel = true
 		if err := state.Put(tx, o); err != nil {
@@ -286,7 +286,7 @@ func CancelChange(tx *state.Tx, orgID, hostID string, num int) (*model.Change, e
 		}
 		return c, state.Put(tx, c)
 	}
-	agents.EndPending(c, agents.CancelledPrefix+"it had not started", false)
+	agents.EndPending(c, agents.CanceledPrefix+"it had not started", false)
 	if err := notify.ChangeEnded(tx, c); err != nil {
 		return nil, err
 	}

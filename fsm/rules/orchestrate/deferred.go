@@ -93,7 +93,7 @@ func queueDeferred(tx *state.Tx, scope *plan.Scope, hostID string) error {
 
 // queueDrafts queues the changes of a host's contexts from a deferred plan that is not that of a role.
 func queueDrafts(tx *state.Tx, scope *plan.Scope, hostID string, contexts []*model.ContextRow) error {
-	if i, ok := state.Get[model.InstanceRow](tx, hostID); !ok || i.Provisioning { // everything is installed once the agent enrols
+	if i, ok := state.Get[model.InstanceRow](tx, hostID); !ok || i.Provisioning { // everything is installed once the agent enrolls
 		return nil
 	}
 	compare := false

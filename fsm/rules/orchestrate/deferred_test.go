@@ -138,7 +138,7 @@ func TestLaterWritesDoNotOvertake(t *testing.T) {
 		t.Errorf("afterwards the host has %s", s)
 	}
 	if s := w.Steps(hosts[71]); s != "apply files /etc/conf, act services nginx restart" {
-		t.Errorf("its neighbour has %s", s)
+		t.Errorf("its neighbor has %s", s)
 	}
 }
 

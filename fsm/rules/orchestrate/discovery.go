@@ -184,44 +184,44 @@ func UndoRejections(tx *state.Tx, envID string, codes []string) error {
 	return state.Put(tx, d)
 }
 
-// AcceptMachine enrols a candidate, as a new host with its own name if host is "". Otherwise it becomes the host of that name, which may
+// AcceptMachine enrolls a candidate, as a new host with its own name if host is "". Otherwise it becomes the host of that name, which may
 // exist, and may have a machine that is offline. The agent counts as offline until it has asked again and connected.
 //
 // Errors: NotFound (it is not pending), Conflict (the name is taken, the machine of the host is online), Invalid (the name).
 func AcceptMachine(tx *state.Tx, c Candidate, host string) (*model.Agent, error) {
-	a, err := enrolCandidate(tx, c, host, AskedBy(tx))
+	a, err := enrollCandidate(tx, c, host, AskedBy(tx))
 	if err != nil {
 		return nil, err
 	}
 	return a, state.Put(tx, &model.Presence{AgentID: a.ID, Since: tx.Now()})
 }
 
-// AcceptByRule enrols a candidate that is asking now, and notes the rule in the log of its host. Errors: Conflict (no rule accepts it), and
+// AcceptByRule enrolls a candidate that is asking now, and notes the rule in the log of its host. Errors: Conflict (no rule accepts it), and
 // those of AcceptMachine and CheckQuota.
 func AcceptByRule(tx *state.Tx, c Candidate) (*model.Agent, error) {
 	if !c.MatchesRule(tx) {
 		return nil, model.Errorf(model.Conflict, "no rule accepts the machine %s", c.Code)
 	}
-	a, err := enrolCandidate(tx, c, "", " by a rule")
+	a, err := enrollCandidate(tx, c, "", " by a rule")
 	if err != nil {
 		return nil, err
 	}
 	return a, CheckQuota(tx)
 }
 
-func enrolCandidate(tx *state.Tx, c Candidate, host, by string) (*model.Agent, error) {
+func enrollCandidate(tx *state.Tx, c Candidate, host, by string) (*model.Agent, error) {
 	if !c.Pending(tx) {
 		return nil, model.Errorf(model.NotFound, "the machine %s is no longer pending", c.Code)
 	}
 	d, _ := state.Get[model.DiscoveryRow](tx, c.EnvID)
-	e := Enrolment{
+	e := Enrollment{
 		TokenID: d.TokenID, AgentID: c.AgentID, PublicKey: c.PublicKey, SealingKey: c.SealingKey, Trusted: c.Trusted, Name: c.Name, Facts: c.Facts,
 		Report: ReportFacts(c.Inventory),
 	}
 	if host != "" {
 		e.Name = host
 	}
-	token := &model.EnrolToken{ID: d.TokenID, OrgID: d.OrgID, EnvID: d.EnvID} // it is not stored
+	token := &model.EnrollToken{ID: d.TokenID, OrgID: d.OrgID, EnvID: d.EnvID} // it is not stored
 	if h, exists := state.Find[model.HostRow](tx, model.ObjectNamed(d.EnvID, e.Name)); exists {
 		if host == "" {
 			return nil, model.Errorf(model.Conflict, "the machine %s calls itself %q, and a host has this name: "+
@@ -231,7 +231,7 @@ func enrolCandidate(tx *state.Tx, c Candidate, host, by string) (*model.Agent, e
 			return nil, err
 		}
 	}
-	a, err := enrolWith(tx, token, e)
+	a, err := enrollWith(tx, token, e)
 	if err != nil {
 		return nil, err
 	}
@@ -243,7 +243,7 @@ func enrolCandidate(tx *state.Tx, c Candidate, host, by string) (*model.Agent, e
 }
 
 // releaseHost binds a token to an existing host, and revokes the keys of the host's agent.
-func releaseHost(tx *state.Tx, h *model.HostRow, token *model.EnrolToken) error {
+func releaseHost(tx *state.Tx, h *model.HostRow, token *model.EnrollToken) error {
 	token.HostID = h.ID
 	if _, ok := state.Get[model.InstanceRow](tx, h.ID); !ok {
 		return nil
@@ -253,10 +253,10 @@ func releaseHost(tx *state.Tx, h *model.HostRow, token *model.EnrolToken) error 
 			return model.Errorf(model.Conflict, "the host %q has a machine whose agent is connected: stop that agent first, or give another name", h.Name)
 		}
 	}
-	return reenrol(tx, h.OrgID, h.ID, token)
+	return reenroll(tx, h.OrgID, h.ID, token)
 }
 
-// ReportFacts returns an Enrolment.Report that stores facts. Invalid ones are left out: the agent is asked for them again.
+// ReportFacts returns an Enrollment.Report that stores facts. Invalid ones are left out: the agent is asked for them again.
 func ReportFacts(facts []byte) func(*state.Tx, *model.HostRow) error {
 	return func(tx *state.Tx, h *model.HostRow) error {
 		if err := inventory.Put(tx, h, model.DocumentFacts, facts); model.CodeOf(err) != model.Invalid {

@@ -15,7 +15,7 @@ func TestAcceptedMachineReplacesOnlyAnAgentThatIsOffline(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
 	w.Content(w.App(rulestest.WebApp), "conf", "${port}")
-	host := w.Enrol("old", "web1")
+	host := w.Enroll("old", "web1")
 	w.Do(w.Install(host, "web"))
 	w.Do(func(tx *state.Tx) error {
 		env, _ := state.Get[model.EnvironmentRow](tx, w.Env)
@@ -26,7 +26,7 @@ func TestAcceptedMachineReplacesOnlyAnAgentThatIsOffline(t *testing.T) {
 		return err
 	}
 	w.Refused(model.Conflict, "is connected", accept)
-	w.Refused(model.NotFound, "unknown enrolment token", enrolAs("public", "web2")) // the public key alone enrols nothing
+	w.Refused(model.NotFound, "unknown enrollment token", enrollAs("public", "web2")) // the public key alone enrolls nothing
 	w.Do(func(tx *state.Tx) error { return state.Put(tx, &model.Presence{AgentID: "old"}) })
 	w.Do(accept)
 	view := w.DB.Local()

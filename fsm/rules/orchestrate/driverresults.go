@@ -27,7 +27,7 @@ type DriverResult struct {
 	MachineStatus
 	Handle    string            // the driver's id of the machine; "": unchanged
 	Next      model.MachineStep // "": the work is done
-	Seeded    bool              // the driver has to clean up after the enrolment
+	Seeded    bool              // the driver has to clean up after the enrollment
 	Booted    bool              // an agentless machine needs no report done
 	Image     string            // id of the image that was made
 	Addresses []string          // see model.InstanceRow; nil: unchanged
@@ -133,7 +133,7 @@ func RecordDriverResult(tx *state.Tx, instanceID, mark string, a DriverResult) e
 	switch {
 	case w.Provisions() && !i.Provisioning && a.Next != model.StepCall: // the agent enrolled before the driver returned
 		return finishProvisioning(tx, w, i)
-	case w.Provisions() && i.Agentless && a.Next == model.StepEnrol && (a.Booted || w.Installer == "done"):
+	case w.Provisions() && i.Agentless && a.Next == model.StepEnroll && (a.Booted || w.Installer == "done"):
 		return finishWithoutAgent(tx, w, i)
 	case a.Next != "":
 		return continueWork(tx, w, i, a.Next)
@@ -148,7 +148,7 @@ func RecordDriverResult(tx *state.Tx, instanceID, mark string, a DriverResult) e
 func continueWork(tx *state.Tx, w *model.MachineWork, i *model.InstanceRow, next model.MachineStep) error {
 	var err error
 	switch {
-	case i.Agentless && next == model.StepEnrol && next != w.Step:
+	case i.Agentless && next == model.StepEnroll && next != w.Step:
 		err = beginStage(tx, w, stageFirstBoot)
 	case w.Provisions() && next != model.StepCall && next != w.Step:
 		err = beginStage(tx, w, string(next))
@@ -165,7 +165,7 @@ func continueWork(tx *state.Tx, w *model.MachineWork, i *model.InstanceRow, next
 
 // finishProvisioning ends the work on a machine whose agent has enrolled.
 func finishProvisioning(tx *state.Tx, w *model.MachineWork, i *model.InstanceRow) error {
-	if err := beginStage(tx, w, string(model.StepEnrol)); err != nil {
+	if err := beginStage(tx, w, string(model.StepEnroll)); err != nil {
 		return err
 	}
 	return finishWork(tx, w, i, "")

@@ -18,15 +18,15 @@ func TestFactsOfAgentsTakeLittleSpace(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
 	w.Token("any", 0, time.Time{})
-	e := rulestest.Enrolment("any", "a1", "h1")
+	e := rulestest.Enrollment("any", "a1", "h1")
 	e.Facts = map[string]string{}
 	for i := range 5000 {
 		e.Facts[fmt.Sprintf("z%04d", i)] = strings.Repeat("x", 1000)
 	}
 	before := state.StoredBytes(w.DB.Local(), w.Org)
-	w.Do(func(tx *state.Tx) error { _, err := orchestrate.Enrol(tx, e); return err })
+	w.Do(func(tx *state.Tx) error { _, err := orchestrate.Enroll(tx, e); return err })
 	if grown := state.StoredBytes(w.DB.Local(), w.Org) - before; grown > 64<<10 {
-		t.Errorf("an enrolment stores %d bytes", grown)
+		t.Errorf("an enrollment stores %d bytes", grown)
 	}
 }
 
@@ -43,7 +43,7 @@ func TestFactsBecomeProperties(t *testing.T) {
 		return err
 	})
 	w.Token("any", 0, time.Time{})
-	e := rulestest.Enrolment("any", "a1", "h1")
+	e := rulestest.Enrollment("any", "a1", "h1")
 	e.Facts = map[string]string{
 		"ip.eth0": "192.0.2.7", "hostname": "box", "os": "debian", "empty": "", "": "x", "b c": "x", "9": "x",
 		"big": strings.Repeat("x", 2000),
@@ -53,7 +53,7 @@ func TestFactsBecomeProperties(t *testing.T) {
 	}
 	var host string
 	w.Do(func(tx *state.Tx) error {
-		a, err := orchestrate.Enrol(tx, e)
+		a, err := orchestrate.Enroll(tx, e)
 		if err == nil {
 			host = a.HostID
 		}
@@ -117,9 +117,9 @@ func TestFactsAddNothingToFilesOfOtherHosts(t *testing.T) {
 			_, err := orchestrate.CreateHost(tx, w.Org, w.Env, model.Host{Name: name, Settings: []model.Setting{{Key: "about", Property: c.key}}})
 			return err
 		})
-		e := rulestest.Enrolment("any", name, name)
+		e := rulestest.Enrollment("any", name, name)
 		e.Facts = map[string]string{c.key: c.value}
-		w.Do(func(tx *state.Tx) error { _, err := orchestrate.Enrol(tx, e); return err })
+		w.Do(func(tx *state.Tx) error { _, err := orchestrate.Enroll(tx, e); return err })
 		w.Set(w.Owner(model.LevelHost, reader), model.Setting{Key: "peer", Value: rulestest.Value(`"none"`), Link: "organizations/Demo/environments/Default/hosts/" + name + "/settings/about"})
 		if got := w.Rendered(reader, "a", "f"); got != c.want {
 			t.Errorf("%s=%q: the other host's file is %q, want %q", c.key, c.value, got, c.want)

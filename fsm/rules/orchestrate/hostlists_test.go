@@ -42,9 +42,9 @@ func (s listSite) setting() model.Setting {
 	return doc
 }
 
-// enrol adds a backend whose machine reports an address.
-func (s listSite) enrol(name, address string) {
-	s.IDs[name] = s.Enrol(name, name)
+// enroll adds a backend whose machine reports an address.
+func (s listSite) enroll(name, address string) {
+	s.IDs[name] = s.Enroll(name, name)
 	s.Do(s.label(name, `"role": "web"`))
 	s.Do(func(tx *state.Tx) error {
 		return inventory.Put(tx, s.HostRow(s.IDs[name]), model.DocumentFacts, model.ToJSON(map[string]string{"address": address}))
@@ -62,13 +62,13 @@ func (s listSite) pass(seconds int) {
 func TestBalancerFollowsItsBackendsInFewChangesAndNotTheirAgents(t *testing.T) {
 	s := newListSite(t, `"parameters": [{"key": "backends", "schema": {"type": "array", "minItems": 1}}],
 		"files": [{"name": "conf", "path": "/etc/lb", "content": "${backends?size} from ${backends[0].name} ${backends[0].address}"}]`)
-	s.enrol("web99", "192.0.2.99")
-	s.enrol("liar", "192.0.2.1:80 backup")
+	s.enroll("web99", "192.0.2.99")
+	s.enroll("liar", "192.0.2.1:80 backup")
 	s.pass(7)
 	s.Do(s.Install(s.IDs["h00"], "lb"))
 	s.Settle()
 	for i := range 20 {
-		s.enrol(fmt.Sprintf("web%02d", 20-i), fmt.Sprint("192.0.2.", 20-i))
+		s.enroll(fmt.Sprintf("web%02d", 20-i), fmt.Sprint("192.0.2.", 20-i))
 		s.pass(1)
 	}
 	s.pass(7)
@@ -113,7 +113,7 @@ func TestEmptyListOfHostsReleasesNothing(t *testing.T) {
 			}
 			s.Do(s.Install(lb, "lb"))
 			expect("before the first backend", false, false)
-			s.enrol("web1", "192.0.2.1")
+			s.enroll("web1", "192.0.2.1")
 			s.pass(7)
 			s.Do(s.list("label.role:none"))
 			expect("while the first change is open", false, true)
@@ -146,7 +146,7 @@ func TestListSelectsOnlyByWhatMachinesCannotChoose(t *testing.T) {
 	} {
 		s.Refused(model.Invalid, "a list of hosts cannot select by", s.list(selector))
 	}
-	s.enrol("web1", "192.0.2.1")
+	s.enroll("web1", "192.0.2.1")
 	for selector, write := range map[string]rulestest.Write{
 		"app:shop env:default": s.update("named", `{"applications": ["shop"]}`),
 		"role:web":             s.update("web", `{"q": "name:web*"}`),
@@ -167,7 +167,7 @@ func TestListSelectsOnlyByWhatMachinesCannotChoose(t *testing.T) {
 
 func TestListHasNoHostsOfAnotherOrganization(t *testing.T) {
 	s := newListSite(t, `"description": "x"`)
-	s.enrol("web1", "192.0.2.1")
+	s.enroll("web1", "192.0.2.1")
 	other := lookup.OwnerOfOrganizationID(s.OtherOrganization())
 	s.Set(other, model.Setting{Key: "all", Hosts: "*"})
 	s.pass(7)
@@ -177,8 +177,8 @@ func TestListHasNoHostsOfAnotherOrganization(t *testing.T) {
 func TestListReachesBalancersInWavesAndCorrectsItsStoppedRollout(t *testing.T) {
 	s := newListSite(t, `"parameters": [{"key": "backends", "schema": {"type": "array", "minItems": 1}}],
 		"files": [{"name": "conf", "path": "/etc/lb", "content": "${backends[0].name}"}]`)
-	s.Names, s.IDs["h01"] = append(s.Names, "h01"), s.Enrol("h01", "h01")
-	s.enrol("web1", "192.0.2.1")
+	s.Names, s.IDs["h01"] = append(s.Names, "h01"), s.Enroll("h01", "h01")
+	s.enroll("web1", "192.0.2.1")
 	s.pass(7)
 	s.Do(s.Install(s.IDs["h00"], "lb"))
 	s.Do(s.Install(s.IDs["h01"], "lb"))
@@ -195,7 +195,7 @@ func TestListReachesBalancersInWavesAndCorrectsItsStoppedRollout(t *testing.T) {
 	s.Settle()
 	s.ExpectWaves(1)
 	s.Failing = nil
-	s.enrol("web2", "192.0.2.2")
+	s.enroll("web2", "192.0.2.2")
 	s.pass(7)
 	s.Settle()
 	for _, name := range s.Names {
@@ -223,12 +223,12 @@ func TestMachineJoinsNoRoleOrListByTheNameOfAHost(t *testing.T) {
 	describeHost(s.World, "listed", "lb")
 	describeHost(s.World, "unlisted", "shop")
 
-	s.Refused(model.Forbidden, "labels of its own", enrolAs("plain", "web1"))
-	s.Refused(model.Forbidden, "labels of its own", enrolAs("other", "web1"))
-	s.Refused(model.Forbidden, "labels of its own", enrolAs("web", "later"))
-	s.Refused(model.Forbidden, "a list of hosts", enrolAs("plain", "listed"))
+	s.Refused(model.Forbidden, "labels of its own", enrollAs("plain", "web1"))
+	s.Refused(model.Forbidden, "labels of its own", enrollAs("other", "web1"))
+	s.Refused(model.Forbidden, "labels of its own", enrollAs("web", "later"))
+	s.Refused(model.Forbidden, "a list of hosts", enrollAs("plain", "listed"))
 	for name, token := range map[string]string{"web1": "web", "web2": "all", "bare": "web", "listed": "all", "unlisted": "plain"} {
-		s.Do(enrolAs(token, name))
+		s.Do(enrollAs(token, name))
 	}
 }
 

@@ -72,10 +72,10 @@ func UpdateHost(tx *state.Tx, orgID, hostID string, patch []byte) (*model.HostRo
 	if h.DriftRule, err = mergeDriftRule(h.DriftRule, patch); err != nil {
 		return nil, err
 	}
-	type labelled struct {
+	type labeled struct {
 		Labels model.Labels `json:"labels"`
 	}
-	l, err := model.Merge(labelled{h.Labels}, patch)
+	l, err := model.Merge(labeled{h.Labels}, patch)
 	if err != nil {
 		return nil, err
 	}
@@ -103,7 +103,7 @@ func UpdateHost(tx *state.Tx, orgID, hostID string, patch []byte) (*model.HostRo
 	if moved {
 		keys = slices.Concat(settingKeys(tx, h.EnvID()), settingKeys(tx, env.ID))
 	}
-	relabelled := !maps.Equal(h.Labels, l.Labels)
+	relabeled := !maps.Equal(h.Labels, l.Labels)
 	h.Name, h.Description, h.Labels, h.OwnerID = n.Name, n.Description, l.Labels, env.ID
 	h.Version++
 	if renamed || moved {
@@ -113,7 +113,7 @@ func UpdateHost(tx *state.Tx, orgID, hostID string, patch []byte) (*model.HostRo
 				return withLinkHandlers(tx, lookup.OwnerOf(h), keys, func() error { return moveHost(tx, h, moved, was, is) }, was, is)
 			})
 		}
-	} else if relabelled {
+	} else if relabeled {
 		err = withRoles(tx, h.ID, func() error { return state.Put(tx, h) })
 	} else {
 		err = state.Put(tx, h)
@@ -198,7 +198,7 @@ func copyHost(tx *state.Tx, from *model.HostRow, envID, name string) (*model.Hos
 	return to, nil
 }
 
-// AdoptHost returns the host for a machine that enrols: the DEFINED one of that name, whose applications are then installed, or a
+// AdoptHost returns the host for a machine that enrolls: the DEFINED one of that name, whose applications are then installed, or a
 // new one. It gets a running instance with the given properties (contract section 3.3). Errors: NotFound (the environment),
 // Invalid (the name), Conflict (a host of that name has a machine already).
 func AdoptHost(tx *state.Tx, orgID, envID, name string, props ...model.Property) (*model.HostRow, error) {
@@ -221,7 +221,7 @@ func adoptHost(tx *state.Tx, orgID, envID, name string, labels model.Labels, pro
 	}
 	if _, ok := state.Get[model.InstanceRow](tx, h.ID); ok {
 		return nil, model.Errorf(model.Conflict, "a host named %q has a machine already: choose another name with --name. "+
-			"If it is that machine, reinstalled, enrol it with the line from: muster machine reenrol %s -O %q -E %q", name, name, lookup.OrganizationName(tx, orgID), env.Name)
+			"If it is that machine, reinstalled, enroll it with the line from: muster machine reenroll %s -O %q -E %q", name, name, lookup.OrganizationName(tx, orgID), env.Name)
 	}
 	if report != nil {
 		if err := report(tx, h); err != nil {

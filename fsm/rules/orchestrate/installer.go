@@ -32,7 +32,7 @@ func RecordInstallerReport(tx *state.Tx, instanceID, report, log string) error {
 	if w.Failed && (asked || report == "done") { // after a time limit: the installed system has yet to be started
 		return restartWork(tx, w)
 	}
-	if report == "done" && i.Agentless && w.Step == model.StepEnrol {
+	if report == "done" && i.Agentless && w.Step == model.StepEnroll {
 		return finishWithoutAgent(tx, w, i)
 	}
 	return state.Put(tx, w)

@@ -62,12 +62,12 @@ func TestLogsOfADeletedOrganization(t *testing.T) {
 	}
 }
 
-// Enrolment, presence, drift and failed changes are logged once each.
+// Enrollment, presence, drift and failed changes are logged once each.
 func TestHostLogs(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
 	w.DB.SetClock(time.Now)
-	h := w.Enrol("a1", "h1")
+	h := w.Enroll("a1", "h1")
 	presence := func(up bool) {
 		t.Helper()
 		w.Do(func(tx *state.Tx) error {

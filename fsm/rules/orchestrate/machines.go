@@ -126,7 +126,7 @@ func beginProvisioning(tx *state.Tx, h *model.HostRow, driver func(string) (Driv
 	if err := withProperties(tx, h, nil, props, func() error { return state.Put(tx, i) }); err != nil {
 		return err
 	}
-	if !agentless { // a token without its row enrols nothing
+	if !agentless { // a token without its row enrolls nothing
 		if _, err := ensureMachineToken(tx, i); err != nil {
 			return err
 		}
@@ -223,7 +223,7 @@ func ResumeMachine(tx *state.Tx, instanceID, mark string) error {
 	return restartWork(tx, w)
 }
 
-// MachineToken derives the enrolment token of an instance from the organization's seed: its id and the seed of its key. It
+// MachineToken derives the enrollment token of an instance from the organization's seed: its id and the seed of its key. It
 // is not stored, and every leader derives the same one for a repeated call of the driver.
 func MachineToken(r state.Reader, orgID, instanceID string) (id string, seed []byte, err error) {
 	key, ok := state.Get[model.OrgKey](r, orgID)
@@ -238,8 +238,8 @@ func MachineToken(r state.Reader, orgID, instanceID string) (id string, seed []b
 	return hex.EncodeToString(raw[ed25519.SeedSize:]), raw[:ed25519.SeedSize], nil
 }
 
-// ensureMachineToken stores the public key of the token with which the agent of an instance enrols, unless it is stored already.
-func ensureMachineToken(tx *state.Tx, i *model.InstanceRow) (*model.EnrolToken, error) {
+// ensureMachineToken stores the public key of the token with which the agent of an instance enrolls, unless it is stored already.
+func ensureMachineToken(tx *state.Tx, i *model.InstanceRow) (*model.EnrollToken, error) {
 	h, err := lookup.ByID[model.HostRow](tx, i.OrgID, i.HostID)
 	if err != nil {
 		return nil, err
@@ -248,10 +248,10 @@ func ensureMachineToken(tx *state.Tx, i *model.InstanceRow) (*model.EnrolToken, 
 	if err != nil {
 		return nil, err
 	}
-	if t, ok := state.Get[model.EnrolToken](tx, id); ok {
+	if t, ok := state.Get[model.EnrollToken](tx, id); ok {
 		return t, nil
 	}
-	t := &model.EnrolToken{
+	t := &model.EnrollToken{
 		ID: id, OrgID: i.OrgID, EnvID: h.EnvID(), PublicKey: ed25519.NewKeyFromSeed(seed).Public().(ed25519.PublicKey), Uses: 1,
 		Created: tx.Now(), Creator: tx.Actor(), HostID: i.HostID, InstanceID: i.ID,
 	}
@@ -260,7 +260,7 @@ func ensureMachineToken(tx *state.Tx, i *model.InstanceRow) (*model.EnrolToken, 
 
 // MachineTokenOf returns the token of a host's machine, and its instance. Errors: NotFound (the host, the instance), Conflict
 // (the agent has enrolled).
-func MachineTokenOf(tx *state.Tx, orgID, hostID string) (*model.EnrolToken, *model.InstanceRow, error) {
+func MachineTokenOf(tx *state.Tx, orgID, hostID string) (*model.EnrollToken, *model.InstanceRow, error) {
 	h, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
 	if err != nil {
 		return nil, nil, err
@@ -276,17 +276,17 @@ func MachineTokenOf(tx *state.Tx, orgID, hostID string) (*model.EnrolToken, *mod
 	}
 	t, err := ensureMachineToken(tx, i)
 	if err == nil && t.Used >= t.Uses {
-		return nil, nil, model.Errorf(model.Conflict, "the token of the machine of host %q is used up: muster machine reenrol prints a new one", h.Name)
+		return nil, nil, model.Errorf(model.Conflict, "the token of the machine of host %q is used up: muster machine reenroll prints a new one", h.Name)
 	}
 	return t, i, err
 }
 
-// enrolMachine makes the machine of a token the one of its host, and queues the installation of the host's applications.
-func enrolMachine(tx *state.Tx, t *model.EnrolToken, facts map[string]string) (*model.HostRow, error) {
+// enrollMachine makes the machine of a token the one of its host, and queues the installation of the host's applications.
+func enrollMachine(tx *state.Tx, t *model.EnrollToken, facts map[string]string) (*model.HostRow, error) {
 	i, ok := state.Edit[model.InstanceRow](tx, t.HostID)
 	h, there := state.Get[model.HostRow](tx, t.HostID)
 	if !ok || !there || i.ID != t.InstanceID {
-		return nil, model.Errorf(model.Forbidden, "the machine of this enrolment token was deleted: provision its host again, and use the new token")
+		return nil, model.Errorf(model.Forbidden, "the machine of this enrollment token was deleted: provision its host again, and use the new token")
 	}
 	if _, has := state.Find[model.Agent](tx, model.AgentOfHost(h.ID)); has || !i.Provisioning {
 		return nil, model.Errorf(model.Conflict, "the machine of host %q has an agent already", h.Name)
@@ -326,7 +326,7 @@ func endWaitForAgent(tx *state.Tx, i *model.InstanceRow) error {
 	switch {
 	case !ok:
 		return beginCleanUp(tx, i)
-	case w.Failed, w.Provisions() && (w.Step == model.StepBoot || w.Step == model.StepEnrol):
+	case w.Failed, w.Provisions() && (w.Step == model.StepBoot || w.Step == model.StepEnroll):
 		return finishProvisioning(tx, w, i)
 	}
 	return nil
@@ -382,7 +382,7 @@ func deleteMachineWork(tx *state.Tx, hostID string) {
 	}
 	state.Delete[model.MachineWork](tx, i.ID)
 	if id, _, err := MachineToken(tx, i.OrgID, i.ID); err == nil {
-		state.Delete[model.EnrolToken](tx, id)
+		state.Delete[model.EnrollToken](tx, id)
 	}
 }
 
@@ -439,5 +439,5 @@ func AbandonMachine(tx *state.Tx, orgID, id string) error {
 		return model.Errorf(model.Conflict, "the machine is that of %s: delete or forget that host's instance", w.Name)
 	}
 	state.Delete[model.MachineWork](tx, id)
-	return endStage(tx, w, model.StepCancelled, "the machine was left on its platform"+AskedBy(tx))
+	return endStage(tx, w, model.StepCanceled, "the machine was left on its platform"+AskedBy(tx))
 }

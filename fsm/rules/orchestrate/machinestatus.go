@@ -51,7 +51,7 @@ func RecordMachineStatus(tx *state.Tx, seen *model.InstanceRow, s MachineStatus)
 }
 
 // AdoptMachine makes an orphan the machine of a host. orphan has its ID, PlatformID, Handle and State. The host is
-// PROVISIONING until the machine's agent enrols again, unless it is agentless. Errors: NotFound, Conflict (host or machine are taken).
+// PROVISIONING until the machine's agent enrolls again, unless it is agentless. Errors: NotFound, Conflict (host or machine are taken).
 func AdoptMachine(tx *state.Tx, orgID, hostID string, orphan model.InstanceRow) error {
 	h, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
 	if err != nil {

@@ -59,7 +59,7 @@ func cancelStage(tx *state.Tx, i *model.InstanceRow) error {
 	if _, ok := state.Get[model.MachineTimeline](tx, i.HostID); !ok {
 		return nil
 	}
-	return notify.MachineEntry(tx, i.HostID, model.MachineEntry{Instance: i.ID, Result: model.StepCancelled})
+	return notify.MachineEntry(tx, i.HostID, model.MachineEntry{Instance: i.ID, Result: model.StepCanceled})
 }
 
 // warnOfSharedMachineID warns if another machine of the organization has the machine id of a host's. The other host is not
@@ -76,7 +76,7 @@ func warnOfSharedMachineID(tx *state.Tx, hostID string) error {
 	}
 	const text = "another host has the same /etc/machine-id (property machineId), so both may get the same address: empty that file in the image"
 	return errors.Join(notify.Host(tx, model.AgentLogOf, model.NoticeAgent, hostID, text),
-		notify.MachineEntry(tx, hostID, model.MachineEntry{Instance: i.ID, Step: string(model.StepEnrol), Result: model.StepWarning, Text: text}))
+		notify.MachineEntry(tx, hostID, model.MachineEntry{Instance: i.ID, Step: string(model.StepEnroll), Result: model.StepWarning, Text: text}))
 }
 
 // DeleteOldTimelines deletes the timelines of hosts that have had no machine for 30 days. It returns when to call it again.

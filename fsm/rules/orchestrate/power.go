@@ -71,7 +71,7 @@ func bootingWork(tx *state.Tx, orgID, hostID string, driver func(string) (Driver
 	return w
 }
 
-// resumeBoot makes a provisioning resume its machine. The time limit of the enrolment starts again.
+// resumeBoot makes a provisioning resume its machine. The time limit of the enrollment starts again.
 func resumeBoot(tx *state.Tx, w *model.MachineWork) error {
 	if err := beginStage(tx, w, string(model.ActionResume)); err != nil {
 		return err

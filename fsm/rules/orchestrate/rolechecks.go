@@ -123,8 +123,8 @@ func (g *RoleGuard) CheckHost(was, is *model.HostRow) error {
 	return nil
 }
 
-// CheckToken is CheckHost for each host that a machine can become with an enrolment token.
-func (g *RoleGuard) CheckToken(t *model.EnrolToken) error {
+// CheckToken is CheckHost for each host that a machine can become with an enrollment token.
+func (g *RoleGuard) CheckToken(t *model.EnrollToken) error {
 	if t.HostID == "" {
 		if err := g.CheckHost(nil, &model.HostRow{Object: model.NewObject(t.OrgID, t.EnvID, "new"), Labels: t.Labels}); err != nil {
 			return err

@@ -169,7 +169,7 @@ func TestLabelOfTokenDecidesRolesBeforeFirstChange(t *testing.T) {
 		if _, err := orchestrate.SetTokenDefaults(tx, s.Org, "t", model.Labels{"role": "shop"}, nil); err != nil {
 			return err
 		}
-		a, err := orchestrate.Enrol(tx, rulestest.Enrolment("t", "new", "new"))
+		a, err := orchestrate.Enroll(tx, rulestest.Enrollment("t", "new", "new"))
 		if err == nil {
 			s.Names, s.IDs["new"] = []string{"new"}, a.HostID
 		}
@@ -336,7 +336,7 @@ func roleFleet(t *testing.T, hosts int) roleSite {
 		}
 	}
 	for _, name := range []string{"h0", "h1", "h20"} {
-		s.Enrol(name, name)
+		s.Enroll(name, name)
 		s.Finish(s.IDs[name])
 	}
 	return s

@@ -240,7 +240,7 @@ func enlist(tx *state.Tx, ro *model.RolloutRow, queued *model.Change) error {
 	}
 	switch {
 	case !needed, ro.Action != nil && row.State == model.RolloutFailed: // a retry renders the files again
-		return cmp.Or(agents.DeleteUnsent(tx, &c, model.RolloutCancelled, ""), agents.CompareApplied(tx, c.HostID))
+		return cmp.Or(agents.DeleteUnsent(tx, &c, model.RolloutCanceled, ""), agents.CompareApplied(tx, c.HostID))
 	case ro.Action != nil && row.State == model.RolloutRunning:
 		c.Held = false
 	case ro.Action != nil && row.State != model.RolloutPending: // a link gives it another turn
@@ -280,11 +280,11 @@ func WithdrawChanges(tx *state.Tx, ro *model.RolloutRow, hostID string) error {
 		case c.Rollout == ro.Key():
 			apps = append(apps, own...)
 		case slices.ContainsFunc(own, func(name string) bool { return slices.Contains(apps, name) }):
-			reason = "it depended on rollout " + ro.ID + ", which was cancelled"
+			reason = "it depended on rollout " + ro.ID + ", which was canceled"
 		default:
 			continue
 		}
-		if err := agents.DeleteUnsent(tx, c, model.RolloutCancelled, reason); err != nil {
+		if err := agents.DeleteUnsent(tx, c, model.RolloutCanceled, reason); err != nil {
 			return err
 		}
 	}

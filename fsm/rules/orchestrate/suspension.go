@@ -9,7 +9,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// ErrSuspended is the error of an enrolment that has to wait until the organization is resumed.
+// ErrSuspended is the error of an enrollment that has to wait until the organization is resumed.
 var ErrSuspended = errors.New("the organization is suspended")
 
 // Suspend suspends an organization, or replaces the reason of its suspension. Error: Invalid.

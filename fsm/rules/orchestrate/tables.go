@@ -38,7 +38,7 @@ func tables() []state.TableDef {
 		ofOrganization(inClear, state.AuditContent, func(g *model.GroupRow) string { return g.Owner.OrgID }),
 		ofOrganization(inClear, state.AuditContent, func(i *model.InvitationRow) string { return i.Owner.OrgID }),
 		ofOrganization(inClear, state.AuditContent, func(i *model.InstanceRow) string { return i.OrgID }),
-		ofOrganization(inClear, state.AuditContent, func(t *model.EnrolToken) string { return t.OrgID }),
+		ofOrganization(inClear, state.AuditContent, func(t *model.EnrollToken) string { return t.OrgID }),
 		ofOrganization(inClear, state.AuditContent, func(d *model.DiscoveryRow) string { return d.OrgID }),
 		quotas(),
 		complianceErrors(), notApplied(), waivers(), questions(),

@@ -131,9 +131,9 @@ func takeOver(tx *state.Tx, ro *model.RolloutRow, queued *model.Change) (needed 
 		switch {
 		case err != nil:
 		case len(applicationsOf(e)) > 1:
-			err = agents.DeleteUnsent(tx, e, model.RolloutCancelled, "it contained what rollout "+ro.ID+" has replaced")
+			err = agents.DeleteUnsent(tx, e, model.RolloutCanceled, "it contained what rollout "+ro.ID+" has replaced")
 		case ro.Reverts && old != nil && e.Rollout == old.Rollout:
-			err = agents.DeleteUnsent(tx, e, model.RolloutCancelled, "reverted before its turn")
+			err = agents.DeleteUnsent(tx, e, model.RolloutCanceled, "reverted before its turn")
 		default:
 			lists, c.Keys = append(lists, e.Tasks), slices.Concat(c.Keys, e.Keys)
 			c.Retries, c.Warnings = cmp.Or(c.Retries, e.Retries), slices.Concat(c.Warnings, e.Warnings)
@@ -249,7 +249,7 @@ func replaceCorrected(tx *state.Tx, ro *model.RolloutRow, samples []*model.Chang
 }
 
 // inheritWaves gives ro the limits of the rollouts whose edits c takes to its host: those that it takes over, and those that were
-// cancelled there. If c replaces such an edit, waves that the write has asked for hold instead. Error: Conflict (one is paused).
+// canceled there. If c replaces such an edit, waves that the write has asked for hold instead. Error: Conflict (one is paused).
 func inheritWaves(r state.Reader, ro *model.RolloutRow, c *model.Change, hosts int, asked bool) error {
 	for _, e := range outdated(r, ro, c) {
 		other, ok := state.Get[model.RolloutRow](r, e.Rollout)
@@ -271,20 +271,20 @@ func inheritWaves(r state.Reader, ro *model.RolloutRow, c *model.Change, hosts i
 	}
 	for _, w := range withdrawnIn(r, c) {
 		_, replaced := corrects(c, w.Keys)
-		cancelled := &model.RolloutRow{Waves: w.Waves}
+		canceled := &model.RolloutRow{Waves: w.Waves}
 		switch {
 		case hosts == 1:
 		case replaced && (asked || ro.Reverts):
 		case replaced:
-			slowDown(r, ro, cancelled, hosts)
+			slowDown(r, ro, canceled, hosts)
 		default:
-			slowDown(r, ro, cancelled, hosts, w.Rollout)
+			slowDown(r, ro, canceled, hosts, w.Rollout)
 		}
 	}
 	return nil
 }
 
-// withdrawnIn returns the cancelled edits that a change may contain.
+// withdrawnIn returns the canceled edits that a change may contain.
 func withdrawnIn(r state.Reader, c *model.Change) []model.Withdrawn {
 	a, ok := state.Get[model.AppliedRow](r, c.HostID)
 	if !ok || len(a.Withdrawn) == 0 {

@@ -11,9 +11,9 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-func enrolAs(token, name string) func(tx *state.Tx) error {
+func enrollAs(token, name string) func(tx *state.Tx) error {
 	return func(tx *state.Tx) error {
-		_, err := orchestrate.Enrol(tx, rulestest.Enrolment(token, "agent of "+name, name))
+		_, err := orchestrate.Enroll(tx, rulestest.Enrollment(token, "agent of "+name, name))
 		return err
 	}
 }
@@ -49,19 +49,19 @@ func TestHostWithSecretsIsNotTakenOverByName(t *testing.T) {
 	describeHost(w, "attribute", "code")
 	w.Set(w.Owner(model.LevelHost, describeHost(w, "setting")), own)
 	w.Set(w.Context(describeHost(w, "context", "web"), "web"), own)
-	forgotten := w.Enrol("former", "forgotten")
+	forgotten := w.Enroll("former", "forgotten")
 	w.Do(w.Install(forgotten, "db"))
 	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, w.Org, forgotten) })
 	for _, name := range []string{"file", "attribute", "setting", "context", "forgotten"} {
-		w.Refused(model.Forbidden, "muster enrol-token create --host "+name, enrolAs("old", name))
-		w.Do(enrolAs("allowed", name))
+		w.Refused(model.Forbidden, "muster enroll-token create --host "+name, enrollAs("old", name))
+		w.Do(enrollAs("allowed", name))
 	}
 	describeHost(w, "plain", "web")
-	w.Do(enrolAs("old", "plain"))
-	w.Do(enrolAs("old", "new"))
+	w.Do(enrollAs("old", "plain"))
+	w.Do(enrollAs("old", "new"))
 }
 
-func TestTokenForHostEnrolsOnlyThatHost(t *testing.T) {
+func TestTokenForHostEnrollsOnlyThatHost(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
 	w.App(rulestest.WebApp)
@@ -77,14 +77,14 @@ func TestTokenForHostEnrolsOnlyThatHost(t *testing.T) {
 	w.Do(bind("for db", "db", 1, false))
 	w.Do(bind("for moved", "moved", 1, false))
 
-	w.Do(enrolAs("for db", "localhost"))
+	w.Do(enrollAs("for db", "localhost"))
 	if a, ok := state.Find[model.Agent](w.DB.Local(), model.AgentOfHost(db)); !ok || a.TokenID != "for db" {
 		t.Errorf("the agent of the host is %+v", a)
 	}
-	w.Refused(model.Forbidden, "used up", enrolAs("for db", "other"))
-	w.Refused(model.Conflict, "muster machine reenrol", bind("d", "db", 1, false))
+	w.Refused(model.Forbidden, "used up", enrollAs("for db", "other"))
+	w.Refused(model.Conflict, "muster machine reenroll", bind("d", "db", 1, false))
 	w.Environment("Other")
 	w.Do(w.UpdateHost(gone, `{"environment": "Other"}`))
 	describeHost(w, "moved")
-	w.Refused(model.Forbidden, "deleted or moved", enrolAs("for moved", "moved"))
+	w.Refused(model.Forbidden, "deleted or moved", enrollAs("for moved", "moved"))
 }

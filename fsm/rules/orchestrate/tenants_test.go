@@ -160,7 +160,7 @@ func TestAgentsOfTwoOrganizations(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
 	w.App(rulestest.WebApp)
-	h := w.Enrol("a1", "h1")
+	h := w.Enroll("a1", "h1")
 	w.Do(func(tx *state.Tx) error {
 		_, err := orchestrate.InstallApplication(tx, w.Org, h, model.ApplicationContext{Application: "web"})
 		return err
@@ -172,10 +172,10 @@ func TestAgentsOfTwoOrganizations(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		if _, err := orchestrate.CreateEnrolToken(tx, e.ID, "theirs", rulestest.KeyOf("theirs"), 0, tx.Now().AddDate(1, 0, 0), "eve"); err != nil {
+		if _, err := orchestrate.CreateEnrollToken(tx, e.ID, "theirs", rulestest.KeyOf("theirs"), 0, tx.Now().AddDate(1, 0, 0), "eve"); err != nil {
 			return err
 		}
-		a, err := orchestrate.Enrol(tx, rulestest.Enrolment("theirs", "a2", "h1"))
+		a, err := orchestrate.Enroll(tx, rulestest.Enrollment("theirs", "a2", "h1"))
 		if err == nil && (a.OrgID != other || a.EnvID != e.ID || a.HostID == h) {
 			err = fmt.Errorf("their agent is %+v", a)
 		}

@@ -84,7 +84,7 @@ func TestChangeThatDoesNotArriveIsNotApplied(t *testing.T) {
 		}, "service httpd: not applied: it was removed from the description"},
 	} {
 		for _, cancel := range []bool{false, true} {
-			t.Run(fmt.Sprint(name, " cancelled ", cancel), func(t *testing.T) {
+			t.Run(fmt.Sprint(name, " canceled ", cancel), func(t *testing.T) {
 				w := rulestest.NewSynced(t)
 				w.Do(func(tx *state.Tx) error { return c.write(w, tx) })
 				if cancel {

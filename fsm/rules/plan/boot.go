@@ -22,7 +22,7 @@ type Boot struct {
 	Node  string            // URL at which machines reach a node, without /api
 	Bus   []string          // URLs of the bus
 	Link  string            // secret part of the addresses of the machine's job
-	Token string            // enrolment token of the machine
+	Token string            // enrollment token of the machine
 	Vars  map[string]any    // of the driver; they replace other variables, but _distribution is merged
 	Files map[string][]byte // templates of the driver, for files that the platform lacks
 

@@ -38,7 +38,7 @@ type adapting struct{ *rulestest.Synced }
 func newAdapting(t *testing.T, docs ...string) adapting {
 	t.Helper()
 	w := adapting{&rulestest.Synced{World: rulestest.New(t)}}
-	w.HostID = w.Enrol("a1", "h1")
+	w.HostID = w.Enroll("a1", "h1")
 	w.At = w.Owner(model.LevelHost, w.HostID)
 	w.Online(true)
 	w.report(debian12)

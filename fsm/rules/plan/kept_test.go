@@ -33,7 +33,7 @@ func TestChangedPropertyNeverReleases(t *testing.T) {
 		w.Finish(w.HostID)
 		machine, own := w.HostID, model.Setting{Key: "rack", Property: "rack"}
 		if linked {
-			machine = w.Enrol("a2", "h2")
+			machine = w.Enroll("a2", "h2")
 			w.Set(w.Owner(model.LevelHost, machine), own)
 			own = model.Setting{Key: "rack", Link: "organizations/Demo/environments/Default/hosts/h2/settings/rack"}
 		}

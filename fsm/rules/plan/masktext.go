@@ -43,9 +43,9 @@ func MaskMachineOutput(r state.Reader, hostID, text string) string {
 	return MaskTexts(r, hostID, MaskJobSecrets(StripEscapes(text)))[0]
 }
 
-// MaskJobSecrets masks enrolment tokens, and the secret part of the addresses for installers.
+// MaskJobSecrets masks enrollment tokens, and the secret part of the addresses for installers.
 func MaskJobSecrets(text string) string {
-	return regexp.MustCompile(`(/api/boot/)[\w.-]+|muster-enrol-1\.[\w-]+`).ReplaceAllString(text, "${1}"+lookup.MaskText)
+	return regexp.MustCompile(`(/api/boot/)[\w.-]+|muster-enroll-1\.[\w-]+`).ReplaceAllString(text, "${1}"+lookup.MaskText)
 }
 
 // StripEscapes returns valid UTF-8 without escape sequences and control characters, with which a machine could control its reader's terminal.

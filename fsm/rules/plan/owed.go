@@ -14,7 +14,7 @@ import (
 type owed struct {
 	keys      map[resourceKey]bool // of tasks that failed, were skipped or undone, or still may be
 	leftovers []model.Resource     // that the application no longer declares, but the machine may have
-	// applied is set if the change that left something undone was cancelled or deleted. Then all that differs from it is owed, so that no
+	// applied is set if the change that left something undone was canceled or deleted. Then all that differs from it is owed, so that no
 	// resource is released without its successor.
 	applied map[resourceKey]*model.Task
 }
@@ -109,7 +109,7 @@ func (p *planner) ownTasks(c *model.Change) (out []*model.Task) {
 	return out
 }
 
-// failedTasks returns the own tasks whose failure is unresolved, except those of cancelled changes. If a secret decided where a change
+// failedTasks returns the own tasks whose failure is unresolved, except those of canceled changes. If a secret decided where a change
 // failed, all its tasks count.
 func (p *planner) failedTasks() (out []*model.Task) {
 	changes := state.List[model.Change](p.r, model.FailedChangesOf(p.host.ID))
@@ -125,7 +125,7 @@ func (p *planner) failedTasks() (out []*model.Task) {
 		unresolved[f.Change] = true
 	}
 	for _, c := range changes {
-		if c.Cancelled || !unresolved[c.ID] {
+		if c.Canceled || !unresolved[c.ID] {
 			continue
 		}
 		c = lookup.WithTasks(p.r, c)

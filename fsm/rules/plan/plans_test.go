@@ -112,7 +112,7 @@ func TestMissingTemplateValueFailsTheChange(t *testing.T) {
 	w := rulestest.New(t)
 	appID := w.App(rulestest.HandlersOf(""))
 	w.Content(appID, "b", "one\n  ${who}\n")
-	h := w.Enrol("a1", "h1")
+	h := w.Enroll("a1", "h1")
 	w.Do(func(tx *state.Tx) error {
 		_, err := orchestrate.InstallApplication(tx, w.Org, h, model.ApplicationContext{Application: "app"})
 		return err

@@ -72,7 +72,7 @@ func TestActionsOnASelectionAndTheirReverts(t *testing.T) {
 	s.Expect(s.Act(waves{}, `"action": "move", "environment": "Prod"`), "failed", counts{Succeeded: 1, Failed: 1, Skipped: 1})
 }
 
-func TestActionsThatAreCancelledNeverRun(t *testing.T) {
+func TestActionsThatAreCanceledNeverRun(t *testing.T) {
 	t.Parallel()
 	s := rulestest.NewSite(t, 2)
 	for _, batch := range []string{"", "1"} {
@@ -82,7 +82,7 @@ func TestActionsThatAreCancelledNeverRun(t *testing.T) {
 		control(s, id, rollout.VerbCancel)
 		s.SetOnline("h00", true)
 		s.Work() // before the leader has noticed
-		s.Expect(id, "cancelled", counts{Succeeded: 1, Cancelled: 1})
+		s.Expect(id, "canceled", counts{Succeeded: 1, Canceled: 1})
 	}
 	s.ExpectFiles("h00")
 }
@@ -110,7 +110,7 @@ func TestActionsAndTheirRevertsKeepLaterEdits(t *testing.T) {
 	id := s.Act(waves{Batch: "1"}, `"action": "remove", "application": "web"`)
 	s.Lead()
 	s.Begin(waves{}, s.UpdateHost(h, `{"environment": "Prod"}`))
-	s.Expect(id, "cancelled", counts{Succeeded: 1, Cancelled: 1})
+	s.Expect(id, "canceled", counts{Succeeded: 1, Canceled: 1})
 }
 
 func TestInvalidActionsAreRefusedBeforeTheyBegin(t *testing.T) {

@@ -53,7 +53,7 @@ func (w World) check(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostR
 	switch {
 	case ro.Outcome != "" || !exists:
 		row.Check = ""
-		return agents.EndRolloutHost(tx, row, model.RolloutCancelled, "it has done its work, but was not checked to the end")
+		return agents.EndRolloutHost(tx, row, model.RolloutCanceled, "it has done its work, but was not checked to the end")
 	case row.Check == model.CheckDue && !hasMachine(tx, h.ID):
 		row.Check = model.CheckSkipped
 		return agents.EndRolloutHost(tx, row, model.RolloutSucceeded, "it has no machine with an agent, so nothing was checked")

@@ -74,8 +74,8 @@ func (v Viewer) context(all, s status, operations bool) model.OrchestrationConte
 			},
 			Progress: progress(h.State, row.Started, row.Ended),
 		}
-		if queue.Reason, queue.Error = h.Reason, h.Error; h.State == model.RolloutCancelled {
-			queue.Error = "cancelled"
+		if queue.Reason, queue.Error = h.Reason, h.Error; h.State == model.RolloutCanceled {
+			queue.Error = "canceled"
 		} else if h.Error != "" && h.Step != "" {
 			queue.Error = "operation " + h.Step + ": " + h.Error
 		}
@@ -97,7 +97,7 @@ func (v Viewer) operations(s status, row *model.RolloutHostRow, h model.RolloutH
 		result := model.OperationResult{State: model.RolloutPending}
 		if i < len(row.Turn.Begun) {
 			result = row.Turn.Begun[i]
-		} else if row.State == model.RolloutSkipped || row.State == model.RolloutCancelled {
+		} else if row.State == model.RolloutSkipped || row.State == model.RolloutCanceled {
 			result.State = row.State
 		}
 		doc := model.OperationProgress{Position: i, Title: op.Title, Progress: progress(result.State, result.Started, result.Ended)}

@@ -37,7 +37,7 @@ func load(r state.Reader, ro *model.RolloutRow) status {
 	s.inVain = ro.Orchestration != nil && !slices.ContainsFunc(s.rows, func(row *model.RolloutHostRow) bool { return row.State != model.RolloutSkipped })
 	if halt := ro.HaltIn(r.Epoch()); halt != ro.Halt && s.state().Open() {
 		restored := *ro
-		restored.Halt, restored.Reason = halt, "the cluster was restored or began a new epoch: check that it was not cancelled or reverted meanwhile"
+		restored.Halt, restored.Reason = halt, "the cluster was restored or began a new epoch: check that it was not canceled or reverted meanwhile"
 		s.RolloutRow = &restored
 	}
 	return s
@@ -95,8 +95,8 @@ func (s status) state() model.RolloutState {
 		return s.Outcome
 	case s.has(model.RolloutFailed) || s.inVain:
 		return model.RolloutFailed
-	case s.has(model.RolloutCancelled):
-		return model.RolloutCancelled
+	case s.has(model.RolloutCanceled):
+		return model.RolloutCanceled
 	}
 	return model.RolloutSucceeded
 }
@@ -150,7 +150,7 @@ func newest(r state.Reader, orgID, after string) iter.Seq[*model.RolloutRow] {
 // verbs returns what can be done with the rollout now.
 func (s status) verbs(r state.Reader) []string {
 	now, verbs := s.state(), []string{}
-	cancelling := s.Halt == model.RolloutCancelled
+	canceling := s.Halt == model.RolloutCanceled
 	if s.restoredExecutions(r) { // any verb would make the rollout one of this epoch
 		return verbs
 	}
@@ -160,9 +160,9 @@ func (s status) verbs(r state.Reader) []string {
 		}
 	}
 	add(VerbPause, now == model.RolloutRunning && s.Halt == "")
-	add(VerbResume, now.Open() && !cancelling && (s.Halt != "" || s.stalled(r)))
-	add(VerbCancel, now.Open() && !cancelling)
-	add(VerbRetry, s.has(model.RolloutFailed) && s.ReplacedBy == "" && now != model.RolloutPaused && !cancelling && (s.Orchestration == nil || s.Outcome == ""))
+	add(VerbResume, now.Open() && !canceling && (s.Halt != "" || s.stalled(r)))
+	add(VerbCancel, now.Open() && !canceling)
+	add(VerbRetry, s.has(model.RolloutFailed) && s.ReplacedBy == "" && now != model.RolloutPaused && !canceling && (s.Orchestration == nil || s.Outcome == ""))
 	add(VerbRevert, s.Outcome != model.RolloutReverted && (s.Edit != nil && s.Edit.Undo != "" || s.action.reversible))
 	return verbs
 }
@@ -177,8 +177,8 @@ func (s status) check(r state.Reader, verb string) error {
 	switch {
 	case verb == VerbRevert && s.Outcome != model.RolloutReverted:
 		why = "no earlier description is kept for it; write the opposite instead"
-	case s.Halt == model.RolloutCancelled:
-		why = "it is being cancelled"
+	case s.Halt == model.RolloutCanceled:
+		why = "it is being canceled"
 	case s.ReplacedBy != "":
 		why = "it was " + string(s.Outcome) + " by rollout " + s.ReplacedBy
 	case verb == VerbRetry && !s.has(model.RolloutFailed):
@@ -220,7 +220,7 @@ func Control(tx *state.Tx, old *model.RolloutRow, verb, hostID string) (*model.R
 		}
 		ro.Halt, ro.Reason = "", ""
 	case verb == VerbCancel:
-		ro.Halt, ro.Outcome, ro.Reason = model.RolloutCancelled, model.RolloutCancelled, ""
+		ro.Halt, ro.Outcome, ro.Reason = model.RolloutCanceled, model.RolloutCanceled, ""
 	case hostID == "":
 		ro.Attempt++
 	default:
@@ -268,7 +268,7 @@ func (w World) Revert(tx *state.Tx, of *model.RolloutRow, waves model.Waves, may
 	ro = orchestrate.NewRollout(tx, of.OrgID)
 	ro.Replaces, ro.Reverts, ro.Title = of.ID, true, "Revert: "+strings.TrimPrefix(of.Title, "Revert: ")
 	old := *of
-	old.Active, old.Halt, old.Reason = true, model.RolloutCancelled, ""
+	old.Active, old.Halt, old.Reason = true, model.RolloutCanceled, ""
 	old.Outcome, old.ReplacedBy = model.RolloutReverted, ro.ID
 	if err := state.Put(tx, &old); err != nil {
 		return nil, found, err

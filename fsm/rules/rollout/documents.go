@@ -156,7 +156,7 @@ func (v Viewer) describe(all, s status) model.Rollout {
 	}
 	doc.Counts = model.RolloutCounts{
 		Pending: count[model.RolloutPending], Running: count[model.RolloutRunning], Succeeded: count[model.RolloutSucceeded],
-		Failed: count[model.RolloutFailed], Cancelled: count[model.RolloutCancelled], Skipped: count[model.RolloutSkipped],
+		Failed: count[model.RolloutFailed], Canceled: count[model.RolloutCanceled], Skipped: count[model.RolloutSkipped],
 	}
 	switch {
 	case !doc.State.Open():
@@ -164,11 +164,11 @@ func (v Viewer) describe(all, s status) model.Rollout {
 			doc.Reason = allSkipped
 		}
 	case s.Orchestration != nil && s.Outcome != "":
-		doc.Reason = "cancelled: operations that have begun finish first"
+		doc.Reason = "canceled: operations that have begun finish first"
 	case s.Halt == "" && runWaits(s.RolloutRow) != "":
 		doc.Reason = runWaits(s.RolloutRow)
-	case s.Halt == model.RolloutCancelled || s.Outcome == model.RolloutCancelled:
-		doc.Reason = "cancelled: hosts that have begun finish first"
+	case s.Halt == model.RolloutCanceled || s.Outcome == model.RolloutCanceled:
+		doc.Reason = "canceled: hosts that have begun finish first"
 	case doc.State == model.RolloutStopped && s.Wave > 0 && !all.has(model.RolloutFailed) && !strings.HasPrefix(s.Reason, differsFromPlan):
 		doc.Reason = "its failed hosts are repaired: resume it"
 	case doc.State == model.RolloutStopped || doc.State == model.RolloutPaused:

@@ -68,7 +68,7 @@ func (a Action) executes() bool { return a.execution != nil }
 func (w World) execute(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
 	deleteExecution(tx, ro, row)
 	if moved(tx, row) {
-		return agents.EndRolloutHost(tx, row, model.RolloutCancelled, "it has moved to another environment since it was selected")
+		return agents.EndRolloutHost(tx, row, model.RolloutCanceled, "it has moved to another environment since it was selected")
 	}
 	_, err := w.carryOut(tx, ro, row.HostID)
 	if isSkip(err) {
@@ -169,15 +169,15 @@ func (w World) nextExecutions(r state.Reader, s status) step {
 	return step{at: ro.Expires}
 }
 
-// Kill cancels a rollout like Control, also if it is being cancelled already, and kills its running executions. Error: Conflict.
+// Kill cancels a rollout like Control, also if it is being canceled already, and kills its running executions. Error: Conflict.
 func Kill(tx *state.Tx, old *model.RolloutRow) (*model.RolloutRow, error) {
 	ro := *old
-	if s := load(tx.Before(), old); s.Halt != model.RolloutCancelled || !s.state().Open() {
-		cancelled, err := Control(tx, old, VerbCancel, "")
+	if s := load(tx.Before(), old); s.Halt != model.RolloutCanceled || !s.state().Open() {
+		canceled, err := Control(tx, old, VerbCancel, "")
 		if err != nil {
 			return nil, err
 		}
-		ro = *cancelled
+		ro = *canceled
 	}
 	ro.Killed = tx.Now()
 	return &ro, state.Put(tx, &ro)

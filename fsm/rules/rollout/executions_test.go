@@ -74,7 +74,7 @@ func TestOnlyOneClaimOfTheOwnAgentIsGranted(t *testing.T) {
 	second = executionOn(s, id, "h01")
 	control(s, id, rollout.VerbCancel)
 	expectGrant(s, "h01", second, "a", false)
-	s.Expect(id, "cancelled", counts{Succeeded: 1, Cancelled: 1})
+	s.Expect(id, "canceled", counts{Succeeded: 1, Canceled: 1})
 }
 
 func TestCommandWhoseAgentIsLostEnds(t *testing.T) {

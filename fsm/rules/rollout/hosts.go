@@ -53,7 +53,7 @@ func (w World) release(tx *state.Tx, ro *model.RolloutRow, decided *model.Rollou
 	case row.State != model.RolloutPending || !moved(tx, row):
 		err = w.act(tx, ro, row)
 	case len(held) == 0:
-		return agents.EndRolloutHost(tx, row, model.RolloutCancelled, "it has moved to another environment since it was selected")
+		return agents.EndRolloutHost(tx, row, model.RolloutCanceled, "it has moved to another environment since it was selected")
 	}
 	if !sameLimits(ro, &planned) && !actionOf(ro).driver { // its changes wait for a wave within the new limits
 		ro.WaveSize, row.State, row.Follows = 0, model.RolloutPending, true
@@ -175,7 +175,7 @@ func withdraw(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) err
 	case slices.ContainsFunc(agents.ChangesOf(tx, row), unsent):
 		return orchestrate.WithdrawChanges(tx, ro, row.HostID)
 	case row.State == model.RolloutPending:
-		return agents.EndRolloutHost(tx, row, model.RolloutCancelled, "")
+		return agents.EndRolloutHost(tx, row, model.RolloutCanceled, "")
 	}
 	return nil
 }
@@ -217,7 +217,7 @@ func endDriverWork(tx *state.Tx, _ *model.RolloutRow, row *model.RolloutHostRow)
 		return agents.EndRolloutHost(tx, row, model.RolloutFailed, "its machine is still on the platform: "+work.Error)
 	case row.Destroys != "":
 	case !ok:
-		return agents.EndRolloutHost(tx, row, model.RolloutCancelled, "its machine was deleted")
+		return agents.EndRolloutHost(tx, row, model.RolloutCanceled, "its machine was deleted")
 	case i.Error != "" || i.State == model.InstanceError:
 		return agents.EndRolloutHost(tx, row, model.RolloutFailed, cmp.Or(i.Error, "its machine has failed"))
 	case !i.Created.Before(row.Started) && len(plan.Failures(tx, i)) > 0:

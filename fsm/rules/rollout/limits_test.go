@@ -16,7 +16,7 @@ func TestShareCountsOnlyHostsWithWork(t *testing.T) {
 	s := rulestest.NewSite(t, 3)
 	for i := range 9 {
 		name := fmt.Sprint("other", i)
-		s.Names, s.IDs[name] = append(s.Names, name), s.Enrol(name, name)
+		s.Names, s.IDs[name] = append(s.Names, name), s.Enroll(name, name)
 	}
 	s.Expect(s.Act(waves{Batch: "34%"}, `"action": "handler", "application": "web", "handler": "reload"`), "succeeded", counts{Succeeded: 3, Skipped: 9})
 	s.Expect(s.Act(waves{Batch: "34%"}, `"action": "set", "key": "port", "value": "81"`), "succeeded", counts{Succeeded: 12})

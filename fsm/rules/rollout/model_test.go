@@ -90,7 +90,7 @@ func newFleet(t *testing.T) *fleet {
 	for file, template := range templates() {
 		w.Content(app, file, template)
 	}
-	f := &fleet{Site: w.EnrolHosts(machines), machines: map[string]*machine{}, offline: map[string]bool{}, due: map[string]turn{}, late: map[string]bool{}}
+	f := &fleet{Site: w.EnrollHosts(machines), machines: map[string]*machine{}, offline: map[string]bool{}, due: map[string]turn{}, late: map[string]bool{}}
 	f.promises = promises{paused: map[string]bool{}, limits: map[string]int{}, waiting: map[slot]string{}, replaced: map[slot]bool{}, ran: map[slot]string{}}
 	f.Set(f.Owner(model.LevelHost, f.IDs["h00"]), rulestest.PlainSetting("target", `"target0"`))
 	f.Set(f.Owner(model.LevelEnvironment, f.Env), model.Setting{Key: "c", Link: linkToTarget})

@@ -203,7 +203,7 @@ func sameOrchestration(a, b *model.RolloutRow) bool {
 	return a.Orchestration != nil && b.Orchestration != nil && a.Orchestration.ID == b.Orchestration.ID
 }
 
-// What can be done with a run, besides pausing, resuming and cancelling it.
+// What can be done with a run, besides pausing, resuming and canceling it.
 const (
 	VerbRestart = "restart" // continue at the operations that have failed
 	VerbSkip    = "skip"    // continue without the hosts that have failed, or without the one that the run waits for
@@ -285,5 +285,5 @@ func errVerb(verb, id string, now model.RolloutState, verbs []string) error {
 	return model.Errorf(model.Conflict, "cannot %s run %s: %s", verb, id, why)
 }
 
-// runState is like state, but a run is cancelled at once, while its last operations may still go on.
+// runState is like state, but a run is canceled at once, while its last operations may still go on.
 func (s status) runState() model.RolloutState { return cmp.Or(s.Outcome, s.state()) }

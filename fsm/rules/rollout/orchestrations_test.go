@@ -217,7 +217,7 @@ func TestPauseAndCancellationTakeEffectBeforeTheNextOperation(t *testing.T) {
 	p.expectStatus(id, model.RunError)
 	p.expectDone("h03: Run handler reload")
 	p.expectStatus(id, model.RunError, "it has done 2 of 4 operations", `"actions":[]`)
-	p.Expect(id, "cancelled", counts{Cancelled: 3})
+	p.Expect(id, "canceled", counts{Canceled: 3})
 }
 
 func TestNoHostPassesOneThatIsOfflineUnlessThatIsLeftOut(t *testing.T) {
@@ -232,17 +232,17 @@ func TestNoHostPassesOneThatIsOfflineUnlessThatIsLeftOut(t *testing.T) {
 	p.expectStatus(id, model.RunStopped, "since it could not begin")
 }
 
-func TestCancelledChangeOfAnOperationStopsTheRun(t *testing.T) {
+func TestCanceledChangeOfAnOperationStopsTheRun(t *testing.T) {
 	t.Parallel()
 	p := newProcedures(t)
 	id := p.run(p.define("roll", rolling))
 	p.round()
 	p.Lead()
 	p.Do(func(tx *state.Tx) error {
-		return agents.DeleteUnsent(tx, agents.FirstOpen(tx, p.IDs["h03"]), model.RolloutCancelled, "")
+		return agents.DeleteUnsent(tx, agents.FirstOpen(tx, p.IDs["h03"]), model.RolloutCanceled, "")
 	})
 	p.expectDone("h00: drain h03")
-	p.expectStatus(id, model.RunError, "its change was cancelled")
+	p.expectStatus(id, model.RunError, "its change was canceled")
 }
 
 func TestRunsOfOneOrchestrationTakeOneHostOutAtATime(t *testing.T) {

@@ -18,7 +18,7 @@ func newSiteWithTwoSettings(t *testing.T, hosts int) *rulestest.Site {
 	w := rulestest.New(t)
 	w.Set(w.Owner(model.LevelEnvironment, w.Env), rulestest.PlainSetting("size", "1"))
 	w.Content(w.App(rulestest.NginxApp), "site.conf", "${port} ${size}")
-	return w.EnrolHosts(hosts)
+	return w.EnrollHosts(hosts)
 }
 
 func setSize(s *rulestest.Site, size string) rulestest.Write {
@@ -87,7 +87,7 @@ func TestCorrectionDoesNotTakeAPausedEditAlong(t *testing.T) {
 
 func TestWriteThatTakesAnEditAlongKeepsTheWavesOfItsEnvironment(t *testing.T) {
 	t.Parallel()
-	for _, cancelled := range []bool{false, true} {
+	for _, canceled := range []bool{false, true} {
 		s := newSiteWithTwoSettings(t, 3)
 		s.Do(func(tx *state.Tx) error {
 			env, _ := state.Edit[model.EnvironmentRow](tx, s.Env)
@@ -95,7 +95,7 @@ func TestWriteThatTakesAnEditAlongKeepsTheWavesOfItsEnvironment(t *testing.T) {
 			return state.Put(tx, env)
 		})
 		s.Begin(waves{}, s.SetPort("BAD"))
-		if between := s.Begin(waves{}, setSize(s, "2")); cancelled {
+		if between := s.Begin(waves{}, setSize(s, "2")); canceled {
 			control(s, between, rollout.VerbCancel)
 			s.Settle()
 			s.TakeWaves()
@@ -123,7 +123,7 @@ func TestLaterWriteToAHostWinsOverAWaitingAction(t *testing.T) {
 	s.Expect(remove, "succeeded", counts{Succeeded: 1, Skipped: 3})
 }
 
-func TestWriteThatContainsACancelledEditGetsItsWaves(t *testing.T) {
+func TestWriteThatContainsACanceledEditGetsItsWaves(t *testing.T) {
 	t.Parallel()
 	for name, write := range map[string]func(*rulestest.Site) string{
 		"setting":  func(s *rulestest.Site) string { return s.Begin(waves{}, setSize(s, "2")) },
@@ -135,7 +135,7 @@ func TestWriteThatContainsACancelledEditGetsItsWaves(t *testing.T) {
 			s := newSiteWithTwoSettings(t, 4)
 			bad := s.Begin(waves{Batch: "1"}, s.SetPort("broken"))
 			s.Settle()
-			s.Expect(control(s, bad, rollout.VerbCancel), "cancelled", counts{Failed: 1, Cancelled: 3})
+			s.Expect(control(s, bad, rollout.VerbCancel), "canceled", counts{Failed: 1, Canceled: 3})
 			id := write(s)
 			s.Settle()
 			if got := s.Viewer().Describe(s.Rollout(id)); got.State != model.RolloutStopped || got.Counts.Pending < 2 {
@@ -146,7 +146,7 @@ func TestWriteThatContainsACancelledEditGetsItsWaves(t *testing.T) {
 	}
 }
 
-func TestWavesOfACancelledEditEndWithItsRevert(t *testing.T) {
+func TestWavesOfACanceledEditEndWithItsRevert(t *testing.T) {
 	t.Parallel()
 	s := newSiteWithTwoSettings(t, 3)
 	bad := control(s, s.Begin(waves{Batch: "1"}, s.SetPort("81")), rollout.VerbCancel)

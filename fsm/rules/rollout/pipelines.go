@@ -218,7 +218,7 @@ func pipelineVerbs(r state.Reader, run *model.PipelineRunRow) []string {
 func (s status) canGoOn() bool { return s.Outcome == "" && (!s.inVain || s.planning) }
 
 // ControlPipeline is ControlRun for the run of a pipeline. VerbSkip leaves out the failed hosts of an orchestration, a failed webhook, or an
-// orchestration that was cancelled or has skipped all hosts. Error: Conflict.
+// orchestration that was canceled or has skipped all hosts. Error: Conflict.
 func ControlPipeline(tx *state.Tx, old *model.PipelineRunRow, verb string) (*model.PipelineRunRow, error) {
 	view := tx.Before()
 	if verbs := pipelineVerbs(view, old); !slices.Contains(verbs, verb) {
@@ -256,11 +256,11 @@ func ControlPipeline(tx *state.Tx, old *model.PipelineRunRow, verb string) (*mod
 }
 
 func cancelSteps(tx *state.Tx, run *model.PipelineRunRow) error {
-	run.Outcome, run.Ended = model.RolloutCancelled, tx.Now()
+	run.Outcome, run.Ended = model.RolloutCanceled, tx.Now()
 	for i := run.At; i < len(run.Steps); i++ {
 		step := &run.Steps[i]
 		if step.State == model.RolloutPending {
-			step.State = model.RolloutCancelled
+			step.State = model.RolloutCanceled
 		}
 		if s, ok := rolloutOf(tx.Before(), run, *step); ok && slices.Contains(s.verbs(tx.Before()), VerbCancel) {
 			if _, err := Control(tx, s.RolloutRow, VerbCancel, ""); err != nil {
@@ -279,7 +279,7 @@ func endStep(tx *state.Tx, run *model.PipelineRunRow, result model.RolloutState)
 	case run.At+1 < len(run.Steps):
 		run.At++
 	case !slices.ContainsFunc(run.Steps, func(step model.RunStep) bool { return step.State != model.RolloutSkipped }):
-		run.Outcome, run.Ended = model.RolloutCancelled, tx.Now()
+		run.Outcome, run.Ended = model.RolloutCanceled, tx.Now()
 	default:
 		run.Outcome, run.Ended = model.RolloutSucceeded, tx.Now()
 	}

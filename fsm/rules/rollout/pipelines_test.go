@@ -161,12 +161,12 @@ func TestPipelineWithFakeWebhookThatSkipsEverythingDoesNotSucceed(t *testing.T) 
 		r.expect(model.RunError, done...)
 		r.control(rollout.VerbSkip)
 	}
-	if got := r.row().Outcome; got != model.RolloutCancelled {
+	if got := r.row().Outcome; got != model.RolloutCanceled {
 		t.Errorf("the outcome is %q", got)
 	}
 }
 
-func TestCancelledOrReplacedPipelineWithFakeWebhookLeavesNoRolloutOpen(t *testing.T) {
+func TestCanceledOrReplacedPipelineWithFakeWebhookLeavesNoRolloutOpen(t *testing.T) {
 	t.Parallel()
 	r := newRelease(t)
 	r.failing = []string{"announce"}

@@ -15,7 +15,7 @@ import (
 // The promises of orchestrations are:
 //
 //   - The commands of a host run in their order, and one that has succeeded never runs again (checkCommand).
-//   - No host passes an earlier one, no more hosts are out than the batch allows, and a run that is paused or cancelled begins nothing.
+//   - No host passes an earlier one, no more hosts are out than the batch allows, and a run that is paused or canceled begins nothing.
 //   - A host that has succeeded has run all its commands (checkRunsComplete).
 
 // withRuns adds runs of orchestrations to a sequence, which otherwise stays as it is.
@@ -111,7 +111,7 @@ func (f *fleet) checkCommand(ro *model.RolloutRow, step, host string) error {
 		return fmt.Errorf("%s runs %q for %s after %q", name, step, host, last)
 	}
 	if f.paused[ro.ID] || ro.Outcome != "" && ro.Halt != "" {
-		return fmt.Errorf("%s runs %q for %s, but is paused or cancelled", name, step, host)
+		return fmt.Errorf("%s runs %q for %s, but is paused or canceled", name, step, host)
 	}
 	out := 0
 	for _, h := range f.Viewer().Hosts(ro, "") {

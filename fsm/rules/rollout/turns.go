@@ -59,7 +59,7 @@ func (w World) nextOperation(r state.Reader, s status) (step, bool) {
 
 func cancelTurn(tx *state.Tx, _ *model.RolloutRow, row *model.RolloutHostRow) error {
 	done := len(row.Turn.Begun)
-	return agents.EndRolloutHost(tx, row, model.RolloutCancelled, fmt.Sprintf("it has done %d of %d operations", done, done+row.Turn.Left))
+	return agents.EndRolloutHost(tx, row, model.RolloutCanceled, fmt.Sprintf("it has done %d of %d operations", done, done+row.Turn.Left))
 }
 
 // afterTrigger lets a run begin once the write that has triggered it has reached its hosts.
@@ -79,7 +79,7 @@ func afterTrigger(r state.Reader, ro model.RolloutRow) step {
 	case now == model.RolloutFailed:
 		ro.Halt, ro.Reason = model.RolloutStopped, "rollout "+id+" of the setting that triggers it has failed: repair that and resume this one, or cancel it"
 	case now != model.RolloutSucceeded:
-		ro.Halt, ro.Outcome = model.RolloutCancelled, model.RolloutCancelled
+		ro.Halt, ro.Outcome = model.RolloutCanceled, model.RolloutCanceled
 	}
 	return step{rollout: &ro}
 }
@@ -113,7 +113,7 @@ func (w World) beginTurn(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutH
 			return agents.EndRolloutHost(tx, row, model.RolloutSkipped, err.Error())
 		}
 		if moved(tx, row) {
-			return agents.EndRolloutHost(tx, row, model.RolloutCancelled, "it has moved to another environment since it was selected")
+			return agents.EndRolloutHost(tx, row, model.RolloutCanceled, "it has moved to another environment since it was selected")
 		}
 		if row.Started = tx.Now(); ro.Clearance.Approved {
 			turn.Commands = commandsDigest(tx.Untracked(), ro.Orchestration, row.HostID)

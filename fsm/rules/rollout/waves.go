@@ -55,7 +55,7 @@ func (w World) nextWork(r state.Reader, s status) step {
 	switch {
 	case s.restoredExecutions(r):
 		return s.nextAfterRestore(r)
-	case ro.Halt == model.RolloutCancelled:
+	case ro.Halt == model.RolloutCanceled:
 		return s.cancellation(r)
 	case !s.state().Open():
 		ro.Active, ro.Halt, ro.Reason, ro.Plan = false, "", "", ""
@@ -159,7 +159,7 @@ func (s status) retriesNow(r state.Reader, row *model.RolloutHostRow) bool {
 // needsCanary reports whether the next host must go alone. Another host stands in for a canary that had nothing to do.
 func (s status) needsCanary() bool {
 	return s.Waves.Canary != "" && !slices.ContainsFunc(s.rows, func(row *model.RolloutHostRow) bool {
-		return row.Wave > 0 && row.State != model.RolloutCancelled
+		return row.Wave > 0 && row.State != model.RolloutCanceled
 	})
 }
 

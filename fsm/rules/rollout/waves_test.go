@@ -65,7 +65,7 @@ func TestWavesOfADeferredPlanStopAtTheLimit(t *testing.T) {
 	revert, err := s.TryRevert(id, waves{Batch: model.BatchAll})
 	s.Must(err)
 	s.Expect(revert, "succeeded", counts{Succeeded: 15})
-	s.Expect(id, "reverted", counts{Succeeded: 15, Cancelled: 55})
+	s.Expect(id, "reverted", counts{Succeeded: 15, Canceled: 55})
 	s.ExpectFiles("h50", "listen 81;", "listen 80;")
 	s.ExpectFiles("h60")
 	s.ExpectSync("h60", model.InSync)
@@ -116,8 +116,8 @@ func TestWavesThatAreTakenBackLeakNothing(t *testing.T) {
 	id = s.Begin(waves{Canary: "h02"}, s.SetTemplate("broken"))
 	later := s.Begin(waves{}, reapply(s, "h00"))
 	s.Settle()
-	s.Expect(control(s, id, rollout.VerbCancel), "cancelled", counts{Failed: 1, Cancelled: 2})
-	s.Expect(later, "cancelled", counts{Cancelled: 1})
+	s.Expect(control(s, id, rollout.VerbCancel), "canceled", counts{Failed: 1, Canceled: 2})
+	s.Expect(later, "canceled", counts{Canceled: 1})
 	s.ExpectSync("h00", model.SyncNotApplied)
 	s.Expect(s.Revert(id), "succeeded", counts{Succeeded: 1})
 	s.ExpectFiles("h00")
@@ -163,7 +163,7 @@ func TestWavesWaitForAHostThatIsLostInItsTurn(t *testing.T) {
 	s.Expect(control(s, id, rollout.VerbResume), "running", counts{Succeeded: 2, Pending: 1})
 	s.Do(func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, s.Org, s.IDs["h00"]) })
 	s.Do(func(tx *state.Tx) error { return orchestrate.DeleteHost(tx, s.Org, s.IDs["h00"]) })
-	s.Expect(id, "cancelled", counts{Succeeded: 2, Cancelled: 1})
+	s.Expect(id, "canceled", counts{Succeeded: 2, Canceled: 1})
 }
 
 func TestWavesStopWhenTheServiceOfTheCanaryExits(t *testing.T) {

@@ -21,22 +21,22 @@ func KeyOf(name string) ed25519.PublicKey {
 	return ed25519.NewKeyFromSeed(seed[:]).Public().(ed25519.PublicKey)
 }
 
-// Token creates an enrolment token.
+// Token creates an enrollment token.
 func (w *World) Token(id string, uses int, expires time.Time) {
 	w.T.Helper()
 	w.Do(func(tx *state.Tx) error {
-		_, err := orchestrate.CreateEnrolToken(tx, w.Env, id, KeyOf(id), uses, expires, "alice")
+		_, err := orchestrate.CreateEnrollToken(tx, w.Env, id, KeyOf(id), uses, expires, "alice")
 		return err
 	})
 }
 
-// Enrolment returns the request with which an agent enrols under a host name.
-func Enrolment(token, agent, name string) orchestrate.Enrolment {
-	return orchestrate.Enrolment{TokenID: token, AgentID: agent, PublicKey: KeyOf(agent), SealingKey: make([]byte, 32), Name: name}
+// Enrollment returns the request with which an agent enrolls under a host name.
+func Enrollment(token, agent, name string) orchestrate.Enrollment {
+	return orchestrate.Enrollment{TokenID: token, AgentID: agent, PublicKey: KeyOf(agent), SealingKey: make([]byte, 32), Name: name}
 }
 
-// Enrol enrols an agent under a host name and returns the host's id.
-func (w *World) Enrol(agent, name string) string {
+// Enroll enrolls an agent under a host name and returns the host's id.
+func (w *World) Enroll(agent, name string) string {
 	w.T.Helper()
 	var host string
 	if _, err := orchestrate.TokenKey(w.DB.Local(), "any"); err != nil {
@@ -44,7 +44,7 @@ func (w *World) Enrol(agent, name string) string {
 		w.Do(func(tx *state.Tx) error { return orchestrate.SetTokenHosts(tx, w.Org, "any", "", true) })
 	}
 	w.Do(func(tx *state.Tx) error {
-		a, err := orchestrate.Enrol(tx, Enrolment("any", agent, name))
+		a, err := orchestrate.Enroll(tx, Enrollment("any", agent, name))
 		if err == nil {
 			host = a.HostID
 		}

@@ -89,7 +89,7 @@ func costOfDuties(t *testing.T, idle int) (all []duty, first, later []statetest.
 	}
 	first = round()
 	round() // records the bytes of the first one
-	s.Enrol("new", "new")
+	s.Enroll("new", "new")
 	return all, first, round()
 }
 

@@ -44,18 +44,18 @@ func NewSite(t *testing.T, hosts int) *Site {
 	t.Helper()
 	w := New(t)
 	w.Content(w.App(NginxApp), "site.conf", "listen ${port};\n")
-	return w.EnrolHosts(hosts)
+	return w.EnrollHosts(hosts)
 }
 
-// EnrolHosts turns a world that has the application web into a Site with n new hosts.
-func (w *World) EnrolHosts(n int) *Site {
+// EnrollHosts turns a world that has the application web into a Site with n new hosts.
+func (w *World) EnrollHosts(n int) *Site {
 	w.T.Helper()
 	app, err := lookup.ByName[model.ApplicationRow](w.DB.Local(), w.Org, "web")
 	w.Must(err)
 	s := &Site{World: w, AppID: app.ID, IDs: map[string]string{}, files: map[string][]string{}}
 	for i := range n {
 		name := fmt.Sprintf("h%02d", i)
-		s.Names, s.IDs[name] = append(s.Names, name), w.Enrol(name, name)
+		s.Names, s.IDs[name] = append(s.Names, name), w.Enroll(name, name)
 		w.Do(w.Install(s.IDs[name], "web"))
 	}
 	s.Settle()

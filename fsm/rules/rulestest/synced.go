@@ -29,7 +29,7 @@ func NewSynced(t *testing.T) *Synced {
 		"handlers": [{"on": ["port"], "do": [{"action": "restart", "resource": "service://httpd"}]}]}`)
 	w.Content(w.AppID, "a", "port ${port}\nname ${name!}\n")
 	w.Content(w.AppID, "b", "<#if port gt 1000>high</#if>\n")
-	w.HostID = w.Enrol("a1", "h1")
+	w.HostID = w.Enroll("a1", "h1")
 	w.At = w.Owner(model.LevelHost, w.HostID)
 	w.Online(true)
 	w.Do(func(tx *state.Tx) error {

@@ -128,7 +128,7 @@ func TestBytesAreThePeakOfThePeriodicSamples(t *testing.T) {
 func TestChangeCountsOnceWhenItIsSent(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	host := w.Enrol("a", "web1")
+	host := w.Enroll("a", "web1")
 	w.Finish(host)
 	w.step(false)
 	c := w.Draft(host, 1)

@@ -140,7 +140,7 @@ func (o *outputLine) locateValues(marked string, source line) bool {
 	return true
 }
 
-// traceBlankLines finds the sources of blank lines by those of their neighbours.
+// traceBlankLines finds the sources of blank lines by those of their neighbors.
 func traceBlankLines(output []outputLine, lines []line) {
 	follow := func(o *outputLine, expected, step int) (next int) {
 		if o.source == noSource && expected >= 0 && expected < len(lines) && lines[expected].blank() && lines[expected].literal == o.text {

@@ -7,7 +7,7 @@ import { Time } from "./time.js";
 
 const nouns = {
   applicationkeys: "key",
-  enroltokens: "an enrolment token",
+  enrolltokens: "an enrollment token",
   hostgroups: "host group",
   instance: "the machine",
   machine: "the machine",
@@ -16,7 +16,7 @@ const nouns = {
   roles: "role",
 };
 const pastTense = {
-  cancel: "cancelled",
+  cancel: "canceled",
   clone: "cloned",
   reapply: "reapplied",
   pause: "paused",

@@ -30,8 +30,8 @@ function language(cm, path, text) {
   return [];
 }
 
-/** Returns the colours of the syntax, and of the parts that a template computes. */
-function colours(cm) {
+/** Returns the colors of the syntax, and of the parts that a template computes. */
+function colors(cm) {
   const marks = new cm.MatchDecorator({
     regexp: /\$\{[^}]{0,200}\}|<\/?#[^>]{0,200}>/g,
     decoration: cm.Decoration.mark({ class: "cm-template" }),
@@ -44,7 +44,7 @@ function colours(cm) {
   return [cm.syntaxHighlighting(style), cm.EditorView.decorations.of((view) => marks.createDeco(view))];
 }
 
-/** Types over a selection. Chromium would keep its colours with a style attribute, which the policy forbids. */
+/** Types over a selection. Chromium would keep its colors with a style attribute, which the policy forbids. */
 function typeOver(event, view) {
   const { state } = view;
   if (event.inputType !== "insertText" || !event.data || state.selection.main.empty || state.readOnly) return false;
@@ -84,7 +84,7 @@ export function Editor({ value, label, onChange, path = "", error, line, origina
     };
     const extensions = [
       cm.basicSetup,
-      colours(cm),
+      colors(cm),
       original === undefined ? [] : cm.unifiedMergeView({ original, mergeControls: false, gutter: false, collapseUnchanged: {} }),
       language(cm, path, value),
       crlf ? cm.EditorState.lineSeparator.of("\r\n") : [],

@@ -3,7 +3,7 @@ import { h, html } from "../vendor/preact.js";
 const maxSquares = 2000;
 
 /** worstFirst are the states of a host within a rollout. */
-export const worstFirst = ["failed", "running", "pending", "cancelled", "succeeded", "skipped"];
+export const worstFirst = ["failed", "running", "pending", "canceled", "succeeded", "skipped"];
 
 /** squares returns the host that each square shows. Above 2,000 hosts a square stands for several, and shows the worst. */
 export function squares(hosts) {

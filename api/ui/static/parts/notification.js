@@ -59,7 +59,7 @@ function Notification({ note }) {
   const [inUse, setInUse] = useState(false);
   const url = orgURL(org, "rollouts", id);
   const close = () => void (notes.value = notes.value.filter((other) => other !== note));
-  const expires = !inUse && (!id || error?.status === 404 || ["succeeded", "cancelled"].includes(rollout?.state));
+  const expires = !inUse && (!id || error?.status === 404 || ["succeeded", "canceled"].includes(rollout?.state));
   useProgressAnnouncement(rollout);
   const onItsScreen = id && pathname.value === url;
   useEffect(() => {

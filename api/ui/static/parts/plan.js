@@ -115,7 +115,7 @@ function objectsText(objects) {
     applicationkey: "key",
     drift: "drifted resource",
     context: "installation",
-    enroltoken: "enrolment token",
+    enrolltoken: "enrollment token",
     git: "Git source",
     hostgroup: "host group",
     machinework: "machine operation",

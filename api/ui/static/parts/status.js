@@ -1,7 +1,7 @@
 import { html } from "../vendor/preact.js";
 import { hostStates } from "../fleet.js";
 
-/** Status shows a state with shape, word and colour. The kinds are ok, drift, error, running, offline, pending, unapplied and none. */
+/** Status shows a state with shape, word and color. The kinds are ok, drift, error, running, offline, pending, unapplied and none. */
 export const Status = ({ kind, children }) => html`<span class="status ${kind}">${children}</span>`;
 
 /** StatusTag is a Status on a soft background, for the header of a page. */

@@ -11,9 +11,9 @@ const shortList = 50;
 /** took returns how long a step, a host or a change took, or "". */
 export const took = ({ started, ended }) => (started && ended ? duration(Math.max(Date.parse(ended) - Date.parse(started), 0)) : "");
 
-/** stepState returns pending, succeeded, failed, skipped or cancelled. */
+/** stepState returns pending, succeeded, failed, skipped or canceled. */
 export function stepState({ status, error = "" }) {
-  if (status === "ERROR") return error.match(/^(skipped|cancelled)/)?.[0] ?? "failed";
+  if (status === "ERROR") return error.match(/^(skipped|canceled)/)?.[0] ?? "failed";
   return status === "OK" ? "succeeded" : "pending";
 }
 

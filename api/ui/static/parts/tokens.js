@@ -39,7 +39,7 @@ export function Tokens({ path, expires, verb = "Create token", create, revoke, o
     ...extra,
     buttonColumn(revocation),
   ];
-  const source = useData(path, { on: ["enroltoken"] });
+  const source = useData(path, { on: ["enrolltoken"] });
   const rows = source.data?.items.filter((token) => !token.revoked);
   return html`<${TableCard} ...${card} source=${source} rows=${rows} columns=${columns} actions=${button({ label: verb, run }, "s")} />`;
 }

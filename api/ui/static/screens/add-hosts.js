@@ -36,8 +36,8 @@ function FirstEnvironment({ org }) {
   `;
 }
 
-/** Enrol makes the command that turns existing machines into hosts. */
-export function Enrol({ org }) {
+/** Enroll makes the command that turns existing machines into hosts. */
+export function Enroll({ org }) {
   const { data, error } = useData(orgPath(org), { on: ["environment"] });
   const { total } = useFleet(org);
   const [chosen, setChosen] = useState("");
@@ -47,10 +47,10 @@ export function Enrol({ org }) {
   if (data.environments.length === 0 && may("operate", org)) return html`<${FirstEnvironment} org=${org} />`;
   const environments = data.environments.filter((name) => may("manage", org, name));
   const env = chosen || environments[0];
-  if (!env) return html`<p class="padded muted">To enrol an existing machine, ask an administrator of the environment for the command.</p>`;
-  const request = { method: "POST", path: orgPath(org, "environments", env, "enroltokens", ""), body: { uses: 0, expires: "24h" } };
+  if (!env) return html`<p class="padded muted">To enroll an existing machine, ask an administrator of the environment for the command.</p>`;
+  const request = { method: "POST", path: orgPath(org, "environments", env, "enrolltokens", ""), body: { uses: 0, expires: "24h" } };
   return html`
-    <${WriteForm} request=${request} verb="Create command" command=${command("enrol-token", "create", { org, env })}
+    <${WriteForm} request=${request} verb="Create command" command=${command("enroll-token", "create", { org, env })}
       onDone=${(answer) => setCreated({ token: answer.data, before: total })}>
       <${Field} label="Environment" help="One command installs the agent, and makes each machine a host of this environment."
         options=${environments} value=${env} onInput=${setChosen} />
@@ -58,15 +58,15 @@ export function Enrol({ org }) {
   `;
 }
 
-/** AddHosts enrols existing machines, or leads to provisioning. */
+/** AddHosts enrolls existing machines, or leads to provisioning. */
 export default function AddHosts({ org, onClose }) {
   return html`
     <${Dialog} title="Add hosts" onClose=${onClose}>
       <p class="padded divided">
-        Enrol existing machines below, or <a class="link" href=${orgURL(org, "hosts", "new")}>provision new ones on a platform</a>.
+        Enroll existing machines below, or <a class="link" href=${orgURL(org, "hosts", "new")}>provision new ones on a platform</a>.
         Machines without a token can <a class="link" href=${orgURL(org, "hosts", "pending")}>wait to be accepted</a>.
       </p>
-      <${Enrol} org=${org} />
+      <${Enroll} org=${org} />
     <//>
   `;
 }

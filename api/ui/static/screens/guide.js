@@ -12,7 +12,7 @@ import { Page } from "../parts/page.js";
 import { FileDiff } from "../parts/resource.js";
 import { HostStatus, Status } from "../parts/status.js";
 import { confirmWrite, WriteForm } from "../parts/write.js";
-import { Enrol } from "./add-hosts.js";
+import { Enroll } from "./add-hosts.js";
 
 const greeting = "/etc/muster-example/greeting";
 const example = {
@@ -150,12 +150,12 @@ export default function Guide({ org }) {
   const hostLink = host && html`<a class="link" href=${hostURL(org, host.environment, host.name)}>${host.name} is connected</a>`;
   return html`
     <div class="guide">
-      <${Page} title="Get started" note="Three steps, about two minutes" command=${command("enrol-token", "create", { org })}>
+      <${Page} title="Get started" note="Three steps, about two minutes" command=${command("enroll-token", "create", { org })}>
         ${host && html`<button class="btn ${repaired ? "primary" : "quiet"}" onClick=${leave}>${repaired ? "Go to the overview" : "Skip the guide"}</button>`}
       <//>
       <ol class="stack">
         <${Step} position="1" title="Add a machine" done=${connected} active=${!connected} result=${hostLink}>
-          <${host?.platform ? Unconnected : Enrol} org=${org} host=${host} />
+          <${host?.platform ? Unconnected : Enroll} org=${org} host=${host} />
         <//>
         <${Step} position="2" title="Configure it" done=${configured} active=${connected && !configured}
           result=${html`<a class="link" href=${orgURL(org, "applications", example.name)}>example is installed</a>`}>

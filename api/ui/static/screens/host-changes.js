@@ -16,7 +16,7 @@ const pageSize = 25;
 function stateOf(change) {
   const states = change.tasks.map(stepState);
   if (states.includes("pending")) return change.started ? "running" : "pending";
-  return ["failed", "cancelled"].find((state) => states.includes(state)) ?? "succeeded";
+  return ["failed", "canceled"].find((state) => states.includes(state)) ?? "succeeded";
 }
 
 const columns = [
@@ -46,10 +46,10 @@ function Detail({ org, env, host, path, act, change }) {
       <${Steps} key=${changePath} path=${changePath} />
       ${
         ["pending", "running"].includes(state) &&
-        !change.cancelled &&
+        !change.canceled &&
         button("cancel", "Cancel change", "A running step finishes first. The other steps never run.")
       }
-      ${["failed", "cancelled"].includes(state) && button("retry", "Retry change", "Runs the steps that failed or did not run.")}
+      ${["failed", "canceled"].includes(state) && button("retry", "Retry change", "Runs the steps that failed or did not run.")}
     <//>
   `;
 }

@@ -19,7 +19,7 @@ const RESULTS = {
   running: ["running", "Running"],
   done: ["ok", "Succeeded"],
   failed: ["error", "Failed"],
-  cancelled: ["offline", "Cancelled"],
+  canceled: ["offline", "Canceled"],
   warning: ["drift", "Warning"],
   note: ["none", ""],
 };

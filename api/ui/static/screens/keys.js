@@ -50,7 +50,7 @@ function actionsOf(org, { name }) {
   ];
 }
 
-const enrolFields = {
+const enrollFields = {
   host: textField("Only for host", {
     description: "An existing host without a machine. One with secrets or labels needs a token of its own.",
   }),
@@ -65,15 +65,15 @@ const hostsOfToken = {
   value: ({ host, takeOver }) => host ?? (takeOver ? "Any host" : "Hosts without secrets, and new ones"),
 };
 
-function EnrolTokens({ org, env }) {
+function EnrollTokens({ org, env }) {
   const show = ({ data }) =>
-    showOnce("Enrolment token", { "Run this on the machine": data.line, Token: data.token }, data.warnings?.join(" "));
+    showOnce("Enrollment token", { "Run this on the machine": data.line, Token: data.token }, data.warnings?.join(" "));
   return html`
-    <${Tokens} title="Enrolment tokens of ${env}" path=${orgPath(org, "environments", env, "enroltokens", "")} expires="24h" onCreated=${show}
+    <${Tokens} title="Enrollment tokens of ${env}" path=${orgPath(org, "environments", env, "enrolltokens", "")} expires="24h" onCreated=${show}
       empty="With a token, an existing machine becomes a host of this environment."
-      fields=${enrolFields} extra=${[hostsOfToken]}
-      create=${({ takeOver, ...flags }) => command("enrol-token", "create", { ...flags, "take-over": takeOver, org, env })}
-      revoke=${(id) => command("enrol-token", "delete", id, { org, env })} />
+      fields=${enrollFields} extra=${[hostsOfToken]}
+      create=${({ takeOver, ...flags }) => command("enroll-token", "create", { ...flags, "take-over": takeOver, org, env })}
+      revoke=${(id) => command("enroll-token", "delete", id, { org, env })} />
   `;
 }
 
@@ -98,7 +98,7 @@ export default function Keys({ org }) {
     <${OrganizationPage} org=${org} tab="keys" command=${command("key", "list", { org })}>${button(add, "primary")}<//>
     <div class="stack">
       <div><${List} source=${keys} noun="key" columns=${columns} empty=${empty} /></div>
-      ${environments.map((env) => may("manage", org, env) && html`<${EnrolTokens} key=${env} org=${org} env=${env} />`)}
+      ${environments.map((env) => may("manage", org, env) && html`<${EnrollTokens} key=${env} org=${org} env=${env} />`)}
     </div>
   `;
 }

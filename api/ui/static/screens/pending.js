@@ -102,7 +102,7 @@ function Discovery({ org, env }) {
   `;
   return html`
     <${Card} title="Discovery in ${env}" actions=${button({ label: `Turn ${state}`, run: toggle }, "s")}>
-      ${data.enabled ? details : html`<p class="padded muted">Only machines with an enrolment token can join.</p>`}
+      ${data.enabled ? details : html`<p class="padded muted">Only machines with an enrollment token can join.</p>`}
     <//>
   `;
 }

@@ -28,7 +28,7 @@ const DRIVERS = {
     text: "Installs physical machines that boot from the network. Afterwards set mac_address on each host. The operator of this site must allow it.",
   },
   [PROGRAM]: { label: "Program", text: "Creates machines with a program that the operator of this site has installed." },
-  FreeDriver: { label: "Free", text: "Creates no machine. You install it yourself, and its agent enrols with the host's token." },
+  FreeDriver: { label: "Free", text: "Creates no machine. You install it yourself, and its agent enrolls with the host's token." },
 };
 
 function schema({ driver }) {

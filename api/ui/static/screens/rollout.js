@@ -89,7 +89,7 @@ function Origin({ org, rollout }) {
 }
 
 function Progress({ rollout, hosts }) {
-  const states = ["succeeded", "failed", "running", "pending", "cancelled", "skipped"].filter((state) => rollout.counts[state]);
+  const states = ["succeeded", "failed", "running", "pending", "canceled", "skipped"].filter((state) => rollout.counts[state]);
   const text = (state) => `${number(rollout.counts[state])} ${state}`;
   return html`
     <section class="card progress" aria-label="Progress">

@@ -156,7 +156,7 @@ func TestRepeatedWaitFailsWhileHostsLackTheirDescription(t *testing.T) {
 	sh := newShell(t).seed()
 	world := &rulestest.World{T: t, DB: sh.db}
 	world.Org, world.Env = sh.ids()
-	site := world.EnrolHosts(2)
+	site := world.EnrollHosts(2)
 	e := sh.export("setting set greeting hello")
 	site.Settle()
 	e.expect("apply --wait --timeout 1m -f "+e.folder+" --only applications", exitDone, "")

@@ -121,7 +121,7 @@ func commandLines(file string) map[string]string {
 	nounLines(lines, "quotas", "organization quota", "list show update delete")
 	nounLines(lines, "machines", "machine operation", "list delete retry")
 	nounLines(lines, "invitations", "group invitation", "list delete confirm")
-	nounLines(lines, "enroltokens", "enrol-token -E e", "list delete")
+	nounLines(lines, "enrolltokens", "enroll-token -E e", "list delete")
 	nounLines(lines, "audit", "log audit", "list")
 	for level, flags := range map[string]string{"": "", "environment.": " -E e", "host.": " -E e --host h"} {
 		lines[level+"groups.list"] = "muster group list" + flags
@@ -196,7 +196,7 @@ func hostLines(lines map[string]string, file string) {
 		"host.instance.set": "provision h", "host.instance.delete": "destroy h", "host.instance.show": "show h",
 		"host.instance.properties.set": "provision h --property ip.eth0=1", "host.instance.create_image": "image h i", "host.instance.vnc.show": "vnc h",
 		"host.machine.console.show": "console h", "host.machine.screen.show": "screen h -",
-		"host.machine.reenrol": "reenrol h", "host.machine.reboot": "reboot h", "host.machine.upgrade_agent": "upgrade-agent h",
+		"host.machine.reenroll": "reenroll h", "host.machine.reboot": "reboot h", "host.machine.upgrade_agent": "upgrade-agent h",
 		"host.machine.token": "token h", "host.machine.separate": "separate h", "host.instance.alerts.list": "alerts h", "host.instance.alerts.clear": "clear-alerts h",
 		"host.instance.files.show": "fetch h /f", "host.instance.status.show": "sensor h hosts uptime",
 	} {
@@ -240,7 +240,7 @@ func siteLines(lines map[string]string, file string) {
 		"users.identities.list": "user identities x", "users.identities.create": "user link x --issuer i --subject s", "users.identities.delete": "user unlink x i",
 		"discovery.show": "environment discovery e", "discovery.update": "environment discovery e on", "discovery.machines.list": "host list --pending",
 		"discovery.accept": "host accept x -E e", "discovery.reject": "host reject x -E e",
-		"enroltokens.create": "enrol-token create -E e", "events.list": "log events", "organizations.events.list": "log events",
+		"enrolltokens.create": "enroll-token create -E e", "events.list": "log events", "organizations.events.list": "log events",
 		"account.signin_code": "web", "account.show": "account show", "account.sessions.list": "account sessions", "account.sessions.delete": "account revoke x",
 		"account.sessions.create": "login --user u --password-file " + file, "account.totp.begin": "account codes begin",
 		"account.totp.confirm": "account codes confirm", "account.totp.delete": "account codes off",

@@ -113,8 +113,8 @@ func (n noun) extend(c *command) {
 	case "quota":
 		c.sub = append(c.sub, command{use: "mine", short: "Show the quota of your organization", flags: func(f *pflag.FlagSet) { pathFlag(f, "org") },
 			run: command{route: "quota.show", columns: cols}.call})
-	case "enrol-token":
-		c.sub = append(c.sub, enrolTokenCreate())
+	case "enroll-token":
+		c.sub = append(c.sub, enrollTokenCreate())
 	case "change":
 		c.sub = append(c.sub, changeCommands()...)
 	case "user":

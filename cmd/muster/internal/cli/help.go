@@ -18,7 +18,7 @@ func helpGroups() map[string][]helpGroup {
 			{"Daily work", "host application setting apply rollout run ssh drift"},
 			{"Begin", "dev login logout web context account completion"},
 			{"Describe", "organization environment file parameter template platform distribution"},
-			{"Operate", "machine inventory change log enrol-token job"},
+			{"Operate", "machine inventory change log enroll-token job"},
 			{"Folders", "init validate diff export import"},
 			{"People", "user group key notification"},
 			{"Nodes", "server cluster"},
@@ -44,7 +44,7 @@ func helpGroups() map[string][]helpGroup {
 			{"Look", "show fetch sensor console screen vnc alerts clear-alerts"},
 			{"Create and destroy", "provision image adopt lock unlock forget destroy operation"},
 			{"Power", "start stop reboot off pause resume"},
-			{"Agent", "upgrade-agent token reenrol separate"},
+			{"Agent", "upgrade-agent token reenroll separate"},
 		},
 	}
 }

@@ -27,7 +27,7 @@ repeats it. It does not wait behind changes, and a failure does not change the s
 skipped. Offline hosts are named, and run it if they return before --expires.
 
 The first Ctrl-C cancels the hosts that have not begun. The second kills the running commands.
-The exit status is 3 if it failed, was cancelled or ran nowhere, and 4 if offline hosts may still run it.
+The exit status is 3 if it failed, was canceled or ran nowhere, and 4 if offline hosts may still run it.
 muster rollout output shows the output again, for 7 days. You need the group users or admin at each host.`
 
 func hostCommand() command {
@@ -149,11 +149,11 @@ func (f *outputFollower) cancelOn(ctx context.Context, interrupts <-chan os.Sign
 		select {
 		case <-interrupts: // the same signal has ended the session
 		case <-time.After(100 * time.Millisecond):
-			f.cancel(ctx, false, "cancelled the hosts that have not begun")
+			f.cancel(ctx, false, "canceled the hosts that have not begun")
 			return left
 		}
 	}
-	f.cancel(ctx, false, "cancelled the hosts that have not begun; Ctrl-C again kills the running commands")
+	f.cancel(ctx, false, "canceled the hosts that have not begun; Ctrl-C again kills the running commands")
 	for _, last := range []bool{false, true} {
 		select {
 		case <-ctx.Done():
@@ -180,6 +180,6 @@ func (f *outputFollower) cancel(ctx context.Context, kill bool, done string) {
 	if err == nil {
 		f.s.note("%s", done)
 	} else if ctx.Err() == nil {
-		f.s.note("not cancelled: %s", oneLine(err.Error()))
+		f.s.note("not canceled: %s", oneLine(err.Error()))
 	}
 }

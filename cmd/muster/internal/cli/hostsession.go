@@ -67,7 +67,7 @@ func play(s *session, op client.Op) error {
 	}
 	paced := isTerminal(s.w)
 	if paced {
-		defer fmt.Fprint(s.w, "\x1b[m\x1b[?25h\n") // colours and the cursor
+		defer fmt.Fprint(s.w, "\x1b[m\x1b[?25h\n") // colors and the cursor
 	}
 	return playCast(&cast, s.w, func(pause time.Duration) error {
 		if paced {

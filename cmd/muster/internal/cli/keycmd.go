@@ -58,7 +58,7 @@ encrypted file is asked for on a terminal.`,
 With --ca, the CA of the nodes, the CA that agents pin, the gossip key and the keys for the site's own secrets are replaced
 too, without a restart. Every member must take part: if one is down, the rotation waits until it returns or is removed, and
 muster cluster status names it. Join tokens are revoked, and sessions and consoles that pass between two nodes end.
-Agents get the new CA when they connect, however late, and enrolment tokens stay valid.`,
+Agents get the new CA when they connect, however late, and enrollment tokens stay valid.`,
 				example: "  muster cluster key rotate\n  muster cluster key rotate --ca",
 				flags: func(f *pflag.FlagSet) {
 					f.Bool("ca", false, "also replace the certificate authorities and the gossip key")
@@ -162,11 +162,11 @@ func organizationKey() command {
 		long: `The keys for an organization's stored secrets, and for the messages of its agents.
 
 A rotation replaces them all. Stored data is encrypted again in the background. Connected agents get the new keys within
-seconds, others when they return, and enrolment tokens stay valid. With --agents, each agent also replaces its own keys, which
-it otherwise does once a year. A machine that then returns to an older copy of its disk needs muster machine reenrol.
+seconds, others when they return, and enrollment tokens stay valid. With --agents, each agent also replaces its own keys, which
+it otherwise does once a year. A machine that then returns to an older copy of its disk needs muster machine reenroll.
 
 After a theft, run muster cluster key rotate first: signing keys are derived from the cluster key. A thief of the old
-signing key can still deceive the agents that have old keys: give these new ones with muster machine reenrol.`,
+signing key can still deceive the agents that have old keys: give these new ones with muster machine reenroll.`,
 		example: "  muster organization key show acme\n  muster organization key rotate acme\n  muster organization key rotate acme --agents",
 		sub: []command{
 			{use: "show ORGANIZATION", short: "Show the keys, and how far a rotation is", route: "organizations.key.show", columns: cols},

@@ -29,7 +29,7 @@ func machineCommand() command {
 			lifeCommands(), powerCommands(), consoleCommands(), observeCommands())}
 }
 
-// lifeCommands returns the commands that create and destroy machines, and enrol their agents.
+// lifeCommands returns the commands that create and destroy machines, and enroll their agents.
 func lifeCommands() []command {
 	return []command{
 		{use: "provision HOST", short: "Create the machine of a host", route: "host.instance.set", waits: waitsItself, waitHelp: "print the steps until the host is ready", timeout: 2 * time.Hour, send: provisionAndFollow,
@@ -54,22 +54,22 @@ func lifeCommands() []command {
 			flags: func(f *pflag.FlagSet) {
 				f.Duration("trial", 2*time.Minute, "how long the new binary may take to reach the bus")
 			}},
-		{use: "reenrol HOST", short: "Print the line with which a reinstalled machine becomes its host again", route: "host.machine.reenrol", send: printInstallLine, flags: tokenOnlyFlag,
+		{use: "reenroll HOST", short: "Print the line with which a reinstalled machine becomes its host again", route: "host.machine.reenroll", send: printInstallLine, flags: tokenOnlyFlag,
 			long: "The host keeps its changes, settings and applications, and the applications are installed again when the machine\n" +
-				"enrols. The keys of its present agent are refused at once, and pending changes are cancelled. The token works once,\n" +
+				"enrolls. The keys of its present agent are refused at once, and pending changes are canceled. The token works once,\n" +
 				"for this host, within a day; run the command again for another.",
-			example: "  muster machine reenrol web1 -O acme -E Dev      # paste the printed line on the machine"},
-		{use: "separate HOST", short: "Separate a host's machine from its copy, and print the token with which it enrols again", route: "host.machine.separate", send: printToken,
+			example: "  muster machine reenroll web1 -O acme -E Dev      # paste the printed line on the machine"},
+		{use: "separate HOST", short: "Separate a host's machine from its copy, and print the token with which it enrolls again", route: "host.machine.separate", send: printToken,
 			long: "If a machine was copied together with its agent's state directory, both have the same identity, and the host gets no\n" +
 				"changes while both run. This command refuses the keys of both. The machine whose agent gets the printed token is the\n" +
 				"host from then on; its pending changes follow, and its applications are installed again. The token is valid for a day;\n" +
 				"run the command again for another. The other machine does nothing until it gets a token of its own and another name.",
 			example: "  muster machine separate web1 -O acme -E Dev > token       # copy it to the token file of the machine that stays\n" +
-				"  muster enrol-token create --token-only -O acme -E Dev > token2      # for the copy, whose agent needs --name web2"},
+				"  muster enroll-token create --token-only -O acme -E Dev > token2      # for the copy, whose agent needs --name web2"},
 		{use: "lock HOST", short: "Protect the machine of a host against being destroyed, stopped and turned off", route: "host.instance.lock"},
 		{use: "unlock HOST", short: "End the protection of a host's machine", route: "host.instance.unlock"},
 		{use: "vnc HOST", short: "Print the VNC address of a host's machine", route: "host.instance.vnc.show", send: console},
-		{use: "token HOST", short: "Print the token with which the agent of a host's new machine enrols", route: "host.machine.token", send: printToken,
+		{use: "token HOST", short: "Print the token with which the agent of a host's new machine enrolls", route: "host.machine.token", send: printToken,
 			example: "  muster machine provision web1 && muster machine token web1 > token\n  muster-agent run --bus amqps://orchestrator:5671 --token-file token"},
 		{use: "image HOST NAME", short: "Create an image of a host's machine", route: "host.instance.create_image", extra: 1, waits: waitsItself, waitHelp: "wait until the image exists", send: onMachine(isIdle),
 			flags: func(f *pflag.FlagSet) {
@@ -194,7 +194,7 @@ func (m machine) failure() error {
 
 func isIdle(m machine) (bool, error) { return !m.working(), m.failure() }
 
-// isReady also waits for the driver: the agent can enrol before its last call has returned, and until then other work is refused.
+// isReady also waits for the driver: the agent can enroll before its last call has returned, and until then other work is refused.
 func isReady(m machine) (bool, error) {
 	if m.host.State != model.HostError {
 		return m.host.State == model.HostReady && !m.working(), nil

@@ -109,7 +109,7 @@ func (n noun) verbs() []command {
 // words returns what the help calls one object, with its article, and several.
 func (n noun) words() (one, many string) {
 	word := cmp.Or(map[string]string{
-		"enrol-token": "enrolment token", "git": "Git repository", "hostgroup": "host group", "key": "application key", "machine": "operation",
+		"enroll-token": "enrollment token", "git": "Git repository", "hostgroup": "host group", "key": "application key", "machine": "operation",
 		"notification": "channel",
 	}[n.Command.Noun], n.Command.Noun)
 	one, many = "a "+word, word+"s"

@@ -13,7 +13,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-const runExitHelp = `With --wait, each step is printed when it ends. The exit status is then 3 if the run fails, is cancelled or reaches no host, and
+const runExitHelp = `With --wait, each step is printed when it ends. The exit status is then 3 if the run fails, is canceled or reaches no host, and
 4 after --timeout. The run continues without this command, also if the leader is lost.`
 
 // runTimeout is the default of --timeout for a run, which may wait for reboots and windows.

@@ -99,7 +99,7 @@ func (f *runFollower) summary(run runDocument) string {
 	}
 	parts := map[string]string{"orchestration": "hosts", "pipeline": "steps"}[f.noun.Name]
 	text := fmt.Sprintf("run %s of %s %s: %s; %d of %d %s succeeded", f.id, f.noun.Command.Noun, f.name, run.State, counts[model.RolloutSucceeded], len(states), parts)
-	for _, state := range []model.RolloutState{model.RolloutFailed, model.RolloutCancelled, model.RolloutSkipped} {
+	for _, state := range []model.RolloutState{model.RolloutFailed, model.RolloutCanceled, model.RolloutSkipped} {
 		if counts[state] > 0 {
 			text += fmt.Sprintf(", %d %s", counts[state], state)
 		}

@@ -51,7 +51,7 @@ func writePlan(b *strings.Builder, p *model.Plan) {
 		"drift":               "drifted resource",
 		"context":             "installation",
 		"distributioncontext": "distribution assignment",
-		"enroltoken":          "enrolment token",
+		"enrolltoken":         "enrollment token",
 		"git":                 "Git source",
 		"hostgroup":           "host group",
 		"machinework":         "machine operation",

@@ -123,7 +123,7 @@ func adoptMachineCommand() command {
 	return command{use: "adopt HOST ID", short: "Make an orphaned machine that of a host", route: "host.machine.adopt", extra: 1, columns: machineColumns(),
 		long: "Make an orphaned machine that of a host. muster platform machines lists the IDs.\n\n" +
 			"The host needs the machine's platform and must have no machine. You can start, stop and destroy the machine at once.\n" +
-			"The host is ready when the agent has enrolled again: run the line of muster machine reenrol on the machine.",
+			"The host is ready when the agent has enrolled again: run the line of muster machine reenroll on the machine.",
 		example: "  muster machine adopt web1 5f0c1e9a-77b2-4c1d-9a53-0e6d2b8c41f7 -O acme -E Dev",
 		request: func(s *session, op *client.Op) error {
 			op.Query.Set("machine", s.args[1])

@@ -74,7 +74,7 @@ func rolloutCommand() command {
 			{use: "show [ID]", short: "Show its progress, its errors, and what it waits for", run: showRollout, waits: waitsItself, waitHelp: "wait until it ends or stops"},
 			{use: "hosts [ID]", short: "List its hosts", run: listRolloutHosts,
 				flags: func(f *pflag.FlagSet) {
-					f.String("state", "", "only pending, running, succeeded, failed, cancelled or skipped")
+					f.String("state", "", "only pending, running, succeeded, failed, canceled or skipped")
 				}},
 			{use: "pending", short: "List the rollouts whose changes are still being created, host by host", route: "rollouts.pending.list", list: true,
 				columns: columns("DESCRIPTION", "description", "CREATED", "created", "BY", "actor", "HOSTS DONE", "done")},
@@ -94,7 +94,7 @@ func rolloutFilterFlags(f *pflag.FlagSet) {
 	f.String("since", "", "from this time on: yesterday, 2026-01-31, 24h, 7d")
 	f.String("until", "", "before this time")
 	f.String("actor", "", "only those of this user or key")
-	f.String("state", "", "only open, running, paused, stopped, succeeded, failed, cancelled, reverted or replaced")
+	f.String("state", "", "only open, running, paused, stopped, succeeded, failed, canceled, reverted or replaced")
 	f.Int("limit", 100, "how many; 0 lists all")
 }
 
@@ -201,8 +201,8 @@ func progressText(ro model.Rollout) string {
 	}
 	n := ro.Counts
 	text += fmt.Sprintf("; %d of %d hosts succeeded", n.Succeeded, ro.Hosts)
-	words := []string{"failed", "running", "pending", "cancelled", "skipped"}
-	for i, count := range []int{n.Failed, n.Running, n.Pending, n.Cancelled, n.Skipped} {
+	words := []string{"failed", "running", "pending", "canceled", "skipped"}
+	for i, count := range []int{n.Failed, n.Running, n.Pending, n.Canceled, n.Skipped} {
 		if count > 0 {
 			text += fmt.Sprintf(", %d %s", count, words[i])
 		}

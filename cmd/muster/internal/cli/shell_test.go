@@ -40,13 +40,13 @@ func newShellWith(t *testing.T, agents api.Agents) *shell {
 	t.Helper()
 	sh := &shell{t: t, db: statetest.New(t, orchestrate.Tables()...), dir: t.TempDir()}
 	cheap := auth.Hasher{MemoryKiB: 8}
-	a, err := api.New(api.Config{Store: sh.db, Hasher: cheap, Log: discard(), Agents: agents, EnrolToken: func(tx *state.Tx, _, envID string, uses int, expires time.Time) (string, string, error) {
+	a, err := api.New(api.Config{Store: sh.db, Hasher: cheap, Log: discard(), Agents: agents, EnrollToken: func(tx *state.Tx, _, envID string, uses int, expires time.Time) (string, string, error) {
 		pub, _, err := ed25519.GenerateKey(rand.Reader)
 		if err != nil {
 			return "", "", err
 		}
-		_, err = orchestrate.CreateEnrolToken(tx, envID, "t1", pub, uses, expires, tx.Actor())
-		return "t1", "muster-enrol-1.abc", err
+		_, err = orchestrate.CreateEnrollToken(tx, envID, "t1", pub, uses, expires, tx.Actor())
+		return "t1", "muster-enroll-1.abc", err
 	}})
 	if err != nil {
 		t.Fatalf("make the API: %v", err)

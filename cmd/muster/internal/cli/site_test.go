@@ -58,7 +58,7 @@ func shop(t *testing.T, hosts int, more ...string) (exported, *rulestest.Site) {
 	e.ok("apply -f " + e.folder)
 	world := &rulestest.World{T: t, DB: e.db}
 	world.Org, world.Env = e.ids()
-	return e, world.EnrolHosts(hosts)
+	return e, world.EnrollHosts(hosts)
 }
 
 // unchanged checks that the site has no differences, and that applying it writes nothing.

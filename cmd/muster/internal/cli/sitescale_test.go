@@ -58,7 +58,7 @@ func TestStepThatFailsOnAHostBeyondThePlanRefusesTheSite(t *testing.T) {
 	world := &rulestest.World{T: t, DB: e.db}
 	world.Org, world.Env = e.ids()
 	for i := range 103 {
-		world.Enrol(fmt.Sprint("agent", i), fmt.Sprintf("h%03d", i))
+		world.Enroll(fmt.Sprint("agent", i), fmt.Sprintf("h%03d", i))
 	}
 	e.writeSite("muster.yaml", strings.Split(shopFile, "hosts:")[0], "roles.yaml", "all: {hosts: '*', applications: [web]}")
 	e.edit("applications/web.yaml", "v1", "<#if _host.name == 'h102'>${missing}</#if>")

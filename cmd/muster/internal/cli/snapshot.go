@@ -57,7 +57,7 @@ takes over the id and the CA that agents pin, so they connect to it by themselve
 cluster in which it was saved: for another cluster, give the key with --key-file, and export that cluster's own keys afterwards.
 
 A new epoch begins, so older cursors and ETags are invalid. Rollouts that were open in the snapshot are paused and listed,
-since they may have been cancelled or reverted after it: resume, cancel or revert each. Users and passwords are those of the
+since they may have been canceled or reverted after it: resume, cancel or revert each. Users and passwords are those of the
 snapshot. The file is checked before anything changes, here and by the node.`},
 			{use: "inspect FILE", short: "Show the content of a snapshot", access: offline, flags: keys(", for a backup from S3"), run: func(s *session) error { return inspectSnapshot(s, true) },
 				long: `Show the content of a snapshot: rows in each table, index, term, epoch, schema, time and size. For a damaged snapshot, show

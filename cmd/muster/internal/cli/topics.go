@@ -79,7 +79,7 @@ mode you mean. muster inventory run also takes -n NAME and -n all, as Vogeler di
 		selectorTopic(),
 		{Use: "rights", Short: "The groups, and what their members may do", Long: `Every organization, environment and host has these groups:
 
-  admin        everything, also groups, application keys, enrolment tokens and the organization itself
+  admin        everything, also groups, application keys, enrollment tokens and the organization itself
   users        everything else
   auditors     like users, but without seeing secrets
   architects   read, and change applications, platforms and distributions

@@ -56,10 +56,10 @@ var types = sync.OnceValue(func() []model.Type {
 			Example: "  muster machine operation list -O acme\n  muster machine operation retry 0123456789ABCDEF0123456789ABCDEF",
 			Columns: columns("ID", "id", "HOST", "host", "PLATFORM", "platform", "DO", "do", "STEP", "step", "ATTEMPTS", "attempts", "FAILED", "failed", "ERROR", "error"),
 		}},
-		model.Type{Name: "enrol-token", Route: "enroltokens", Param: "id", NameField: "id", Command: model.Command{
-			Noun: "enrol-token", Argument: "ID", Summary: "Enrolment tokens: what lets an agent become a host of an environment",
-			Example: "  muster enrol-token create -O acme -E Dev      # prints the line to paste on each machine\n" +
-				"  muster enrol-token create --token-only --uses 2 --expires 1h -O acme -E Dev > token\n" +
+		model.Type{Name: "enroll-token", Route: "enrolltokens", Param: "id", NameField: "id", Command: model.Command{
+			Noun: "enroll-token", Argument: "ID", Summary: "Enrollment tokens: what lets an agent become a host of an environment",
+			Example: "  muster enroll-token create -O acme -E Dev      # prints the line to paste on each machine\n" +
+				"  muster enroll-token create --token-only --uses 2 --expires 1h -O acme -E Dev > token\n" +
 				"  muster-agent run --bus amqps://orchestrator:5671 --token-file token --state /var/lib/muster-agent",
 			Columns: columns("ID", "id", "USES", "uses", "USED", "used", "EXPIRES", "expires", "LABELS", "labels", "APPLICATIONS", "applications",
 				"HOST", "host", "TAKE OVER", "takeOver"),

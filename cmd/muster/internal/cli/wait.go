@@ -160,7 +160,7 @@ func (s *session) waitForRollout() error {
 			return failedError(end.Failed, "change")
 		case end.State == model.RolloutFailed && end.Reason != "":
 			return &statusError{status: exitTasksFailed, err: errors.New(oneLine(end.Reason))}
-		case controls != "retry" && (end.Counts.Cancelled > 0 || end.State == model.RolloutStopped || end.State == model.RolloutReplaced):
+		case controls != "retry" && (end.Counts.Canceled > 0 || end.State == model.RolloutStopped || end.State == model.RolloutReplaced):
 			return &statusError{status: exitTasksFailed, err: errors.New("the rollout has not reached all its hosts")}
 		}
 		return err
@@ -222,7 +222,7 @@ func (s *session) paceWrites(org string, line *statusLine) func() error {
 			switch {
 			case err != nil && len(end.Waiting) > 0:
 				return fmt.Errorf("%w; %s", err, oneLine(planWait(end.Waiting[0])))
-			case err == nil && (end.Failed >= max(limit, 1) || end.State == model.RolloutStopped || end.Counts.Cancelled > 0):
+			case err == nil && (end.Failed >= max(limit, 1) || end.State == model.RolloutStopped || end.Counts.Canceled > 0):
 				return &statusError{status: exitTasksFailed, err: fmt.Errorf("hosts have failed or were left out: see muster rollout show %s", end.ID)}
 			}
 			return err

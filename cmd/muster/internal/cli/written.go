@@ -94,8 +94,8 @@ func singular(collection string) string {
 func pastTense(verb string) string {
 	irregular := map[string]string{
 		"set": "set", "reset": "reset", "run": "ran", "edit": "updated", "add": "updated", "remove": "updated", "password": "set the", "logout": "ended all",
-		"off": "turned off", "begin": "prepared", "forget": "forgot", "token": "created", "test": "sent a test message to", "cancel": "cancelled",
-		"reenrol": "revoked the keys of the",
+		"off": "turned off", "begin": "prepared", "forget": "forgot", "token": "created", "test": "sent a test message to", "cancel": "canceled",
+		"reenroll": "revoked the keys of the",
 	}
 	switch {
 	case irregular[verb] != "":

@@ -293,22 +293,22 @@ func (m *server) reopen(ctx context.Context) error {
 	return err
 }
 
-// enrolTokens encodes enrolment tokens, which alone contain the private key.
-type enrolTokens struct{ hubs bool }
+// enrollTokens encodes enrollment tokens, which alone contain the private key.
+type enrollTokens struct{ hubs bool }
 
-func (c config) enrolTokens() enrolTokens { return enrolTokens{hubs: c.Bus == ""} }
+func (c config) enrollTokens() enrollTokens { return enrollTokens{hubs: c.Bus == ""} }
 
 // pin returns the digest of the CA that agents accept. It is "" with an external broker, whose certificate is verified by the
 // CAs of each machine.
-func (e enrolTokens) pin(r state.Reader) string {
+func (e enrollTokens) pin(r state.Reader) string {
 	if !e.hubs {
 		return ""
 	}
 	return cluster.BusFingerprint(r)
 }
 
-// CreateEnrolToken creates a token for an environment. The errors are those of orchestrate.CreateEnrolToken.
-func (e enrolTokens) CreateEnrolToken(tx *state.Tx, orgID, envID string, uses int, expires time.Time) (id, text string, err error) {
+// CreateEnrollToken creates a token for an environment. The errors are those of orchestrate.CreateEnrollToken.
+func (e enrollTokens) CreateEnrollToken(tx *state.Tx, orgID, envID string, uses int, expires time.Time) (id, text string, err error) {
 	org, err := lookup.OrganizationByID(tx, orgID)
 	if err != nil {
 		return "", "", err
@@ -325,18 +325,18 @@ func (e enrolTokens) CreateEnrolToken(tx *state.Tx, orgID, envID string, uses in
 	if _, err := rand.Read(raw[:]); err != nil {
 		return "", "", err
 	}
-	t := wire.EnrolToken{
+	t := wire.EnrollToken{
 		ID: hex.EncodeToString(raw[ed25519.SeedSize:]), Seed: raw[:ed25519.SeedSize], CA: e.pin(tx),
 		Key: keys.Public.Signing, Generation: keys.Public.Generation, OrgID: orgID, Organization: org.Name, Environment: env.Name,
 	}
-	if _, err := orchestrate.CreateEnrolToken(tx, envID, t.ID, t.PrivateKey().Public().(ed25519.PublicKey), uses, expires, tx.Actor()); err != nil {
+	if _, err := orchestrate.CreateEnrollToken(tx, envID, t.ID, t.PrivateKey().Public().(ed25519.PublicKey), uses, expires, tx.Actor()); err != nil {
 		return "", "", err
 	}
 	return t.ID, t.String(), nil
 }
 
-// MachineToken returns the text of the token with which the agent of an instance enrols.
-func (e enrolTokens) MachineToken(r state.Reader, i *model.InstanceRow) (string, error) {
+// MachineToken returns the text of the token with which the agent of an instance enrolls.
+func (e enrollTokens) MachineToken(r state.Reader, i *model.InstanceRow) (string, error) {
 	keys, err := agents.KeysOf(r, i.OrgID)
 	if err != nil {
 		return "", err
@@ -345,7 +345,7 @@ func (e enrolTokens) MachineToken(r state.Reader, i *model.InstanceRow) (string,
 	if err != nil {
 		return "", err
 	}
-	t := wire.EnrolToken{ID: id, Seed: seed, CA: e.pin(r), Key: keys.Public.Signing, Generation: keys.Public.Generation, OrgID: i.OrgID}
+	t := wire.EnrollToken{ID: id, Seed: seed, CA: e.pin(r), Key: keys.Public.Signing, Generation: keys.Public.Generation, OrgID: i.OrgID}
 	if doc, err := document.Instance(r, i.OrgID, i.HostID); err == nil {
 		t.Organization, t.Environment = doc.Organization, doc.Environment
 	}

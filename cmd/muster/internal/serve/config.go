@@ -163,7 +163,7 @@ func (c *config) defineDuties(s *settings) {
 	s.BoolVar(&c.RemoveDead, "autopilot-cleanup", true, "remove dead members while enough voters remain")
 	s.duration(&c.Autopilot.DeadAfter, "autopilot-dead-after", 10*time.Minute, time.Millisecond, 0, "a member that is unreachable for this long is dead")
 	s.duration(&c.Autopilot.LastContact, "autopilot-last-contact", time.Second, time.Millisecond, 0, "a member without contact to the leader for this long is unhealthy")
-	s.duration(&c.Autopilot.Stabilisation, "autopilot-stabilisation", 3*time.Second, time.Millisecond, 0, "a new member becomes a voter after being healthy for this long")
+	s.duration(&c.Autopilot.Stabilization, "autopilot-stabilization", 3*time.Second, time.Millisecond, 0, "a new member becomes a voter after being healthy for this long")
 	s.number(&c.Autopilot.MinQuorum, "autopilot-min-quorum", 3, 1, 0, "keep dead members if fewer voters than this would remain")
 	documents := inventory.DefaultRetention()
 	s.duration(&c.Documents.Age, "document-age", documents.Age, time.Hour, 0, "how long a version of an inventory document is kept after it was replaced (1h or more)")

@@ -42,7 +42,7 @@ type devInfo struct {
 	Organization string    `json:"organization"`
 	Environment  string    `json:"environment"`
 	Admin        devAdmin  `json:"admin"`
-	EnrolToken   string    `json:"enrol_token_file"`
+	EnrollToken  string    `json:"enroll_token_file"`
 }
 
 type devNode struct {
@@ -64,7 +64,7 @@ func DevCommand(version string) *cobra.Command {
 		Use:   "dev",
 		Short: "Run a whole installation in this process, to try things out",
 		Long: `Run one node, or three, in this process, with embedded hubs, an organization "Dev" with an environment
-"Default", and a token with which any number of agents may enrol. It prints how to use it from another
+"Default", and a token with which any number of agents may enroll. It prints how to use it from another
 terminal, and writes the same to DIR/dev.json once it is ready. State survives a restart with the same --data;
 Ctrl-C stops it.
 
@@ -319,12 +319,12 @@ func (d *dev) waitReady(ctx context.Context) error {
 	return nil
 }
 
-// createContent creates the organization, the environment and the enrolment token on the first start.
+// createContent creates the organization, the environment and the enrollment token on the first start.
 func (d *dev) createContent(ctx context.Context) (devInfo, error) {
 	n := d.members[0].core.cluster
 	info := devInfo{
 		API: apiURL(d.members[0]), Bus: "amqps://" + local(d.members[0].busLn.Addr()), Organization: "Dev", Environment: "Default",
-		EnrolToken: filepath.Join(d.dir, "enrol-token"),
+		EnrollToken: filepath.Join(d.dir, "enroll-token"),
 	}
 	for _, m := range d.members {
 		info.Nodes = append(info.Nodes, devNode{Name: m.cfg.Name, API: apiURL(m)})
@@ -342,7 +342,7 @@ func (d *dev) createContent(ctx context.Context) (devInfo, error) {
 	if err != nil {
 		return info, fmt.Errorf("create a sign-in code: %w", err)
 	}
-	if _, err := os.Stat(info.EnrolToken); err == nil {
+	if _, err := os.Stat(info.EnrollToken); err == nil {
 		return info, nil
 	}
 	var text string
@@ -362,13 +362,13 @@ func (d *dev) createContent(ctx context.Context) (devInfo, error) {
 		if err != nil {
 			return err
 		}
-		_, text, err = enrolTokens{hubs: true}.CreateEnrolToken(tx, org.ID, env.ID, 0, time.Time{})
+		_, text, err = enrollTokens{hubs: true}.CreateEnrollToken(tx, org.ID, env.ID, 0, time.Time{})
 		return err
 	})
 	if err != nil {
 		return info, fmt.Errorf("create the organization and its token: %w", err)
 	}
-	return info, atomicfile.Write(info.EnrolToken, []byte(text+"\n"))
+	return info, atomicfile.Write(info.EnrollToken, []byte(text+"\n"))
 }
 
 // administrator waits for the first administrator. It returns the user's id and the file with the password.
@@ -417,7 +417,7 @@ func (d *dev) printInstructions(i devInfo) {
 	fmt.Fprintf(d.out, "\nIn another terminal:\n  export MUSTER_API=%s MUSTER_USER=%s MUSTER_PASSWORD_FILE=%s MUSTER_ORGANIZATION=%s MUSTER_ENVIRONMENT=%s\n",
 		i.API, i.Admin.Username, quoted(i.Admin.PasswordFile), i.Organization, i.Environment)
 	fmt.Fprintf(d.out, "\nStart an agent (it writes only below ./agent-root; leave out --root and --simulate to manage this machine):\n"+
-		"  %s run --bus %s --token-file %s --state ./agent-state --root ./agent-root --simulate --name web1 &\n", quoted(agentProgram()), i.Bus, quoted(i.EnrolToken))
+		"  %s run --bus %s --token-file %s --state ./agent-state --root ./agent-root --simulate --name web1 &\n", quoted(agentProgram()), i.Bus, quoted(i.EnrollToken))
 	fmt.Fprint(d.out, "\nGive it an application of the library, or describe a whole site:\n  muster host install web1 nginx --wait\n  muster init site\n\nCtrl-C stops it.\n")
 }
 

@@ -56,7 +56,7 @@ func (q pendingQuestion) page(all []orchestrate.Candidate) ([]byte, error) {
 // discoveryAPI implements api.Discovery.
 type discoveryAPI struct {
 	n        *cluster.Node
-	tokens   enrolTokens
+	tokens   enrollTokens
 	installs installs
 }
 
@@ -90,8 +90,8 @@ func (a discoveryAPI) Install(req *http.Request, r state.Reader, d *model.Discov
 	if !ok {
 		return "", "", []string{"there is no line to paste, since the organization has no key"}
 	}
-	trust = wire.EnrolToken{CA: a.tokens.pin(r), Key: keys.Public.Signing, Generation: keys.Public.Generation}.Trust()
-	line, warnings = a.installs.lineFor(req, deploy.Enrolment{Discover: d.Name, Trust: trust})
+	trust = wire.EnrollToken{CA: a.tokens.pin(r), Key: keys.Public.Signing, Generation: keys.Public.Generation}.Trust()
+	line, warnings = a.installs.lineFor(req, deploy.Enrollment{Discover: d.Name, Trust: trust})
 	return trust, line, warnings
 }
 

@@ -265,7 +265,7 @@ func (d *duties) dispatch(ctx context.Context, lead *cluster.Lead, n *cluster.No
 // queries returns the node's access to drivers.
 func (d *duties) queries(n *cluster.Node) provision.DriverQueries {
 	return provision.DriverQueries{
-		Drivers: d.cfg.machines(), MachineToken: d.cfg.enrolTokens().MachineToken,
+		Drivers: d.cfg.machines(), MachineToken: d.cfg.enrollTokens().MachineToken,
 		Addresses: func() (string, []string) { return d.installs(n).addresses() },
 		ClusterID: n.ClusterID, View: n.View, Reach: d.cfg.reachOf, Memory: d.platformMemory, DialHypervisor: d.dialHypervisor,
 		Boots: bootNetwork{n, &d.boots}, HasAgentPackages: deploy.Installer{Dir: d.cfg.AgentPackages}.HasPackages,
@@ -338,7 +338,7 @@ func (k agentKeys) AgentKey(ctx context.Context, id string) (ed25519.PublicKey, 
 	return k.find(ctx, id, orchestrate.AgentKey)
 }
 
-// TokenKey returns the key of an enrolment token, or bus.ErrNoKey.
+// TokenKey returns the key of an enrollment token, or bus.ErrNoKey.
 func (k agentKeys) TokenKey(ctx context.Context, id string) (ed25519.PublicKey, error) {
 	return k.find(ctx, id, orchestrate.TokenKey)
 }

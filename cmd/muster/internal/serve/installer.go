@@ -58,11 +58,11 @@ func (in installs) handler(next http.Handler) http.Handler {
 
 // line implements api.Config.InstallLine.
 func (in installs) line(r *http.Request, token string) (line string, warnings []string) {
-	return in.lineFor(r, deploy.Enrolment{Token: token})
+	return in.lineFor(r, deploy.Enrollment{Token: token})
 }
 
 // lineFor returns the shell command that installs an agent, and why it may not work.
-func (in installs) lineFor(r *http.Request, how deploy.Enrolment) (line string, warnings []string) {
+func (in installs) lineFor(r *http.Request, how deploy.Enrollment) (line string, warnings []string) {
 	address := r.Host
 	if isLocalHost(hostOf(address)) { // the caller is on the node, but the new machine is not
 		address = net.JoinHostPort(in.ownHost(in.api), portOf(in.api))
@@ -88,7 +88,7 @@ func (in installs) lineFor(r *http.Request, how deploy.Enrolment) (line string, 
 }
 
 // scratchLine returns the shell command that runs an agent on a new directory below dir. It needs no root and installs nothing.
-func scratchLine(dir string, bus []string, how deploy.Enrolment) string {
+func scratchLine(dir string, bus []string, how deploy.Enrollment) string {
 	prepare, flags := `echo `+quoted(how.Token)+` > "$d/token" && `, ` --token-file "$d/token"`
 	if how.Token == "" {
 		prepare, flags = "", " --discover "+quoted(how.Discover)+" --trust "+quoted(how.Trust)

@@ -24,7 +24,7 @@ type fakeSMTP struct {
 	direct bool   // it speaks TLS from the beginning
 	auth   string // the mechanisms that it offers, once there is TLS
 	login  string // the user and password that it wants, with a slash between
-	ends   string // behaviour after the message: "" accepts it and quits, "dies", "refuses", "mute"
+	ends   string // behavior after the message: "" accepts it and quits, "dies", "refuses", "mute"
 	ln     net.Listener
 	heard  chan string
 }

@@ -119,7 +119,7 @@ func newCounters(registry *prometheus.Registry) *counters {
 	}
 	// A series that appears with a value above 0 has no increase for Prometheus.
 	for vector, values := range map[*prometheus.CounterVec][]string{
-		c.limits: api.LimitNames(), c.changes: {"succeeded", "failed", "cancelled"}, c.deliveries: {"succeeded", "failed"},
+		c.limits: api.LimitNames(), c.changes: {"succeeded", "failed", "canceled"}, c.deliveries: {"succeeded", "failed"},
 	} {
 		for _, value := range values {
 			vector.WithLabelValues(value)
@@ -210,8 +210,8 @@ func (c *counters) countEnded(before, now *state.View) {
 		}
 		counted[e.Object] = true
 		result := "succeeded"
-		if change.Cancelled {
-			result = "cancelled"
+		if change.Canceled {
+			result = "canceled"
 		} else if change.Failed() {
 			result = "failed"
 		}

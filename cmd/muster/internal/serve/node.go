@@ -44,7 +44,7 @@ type server struct {
 
 	mu   sync.Mutex // held while the core is replaced
 	core *core
-	run  context.Context // cancelled when the server begins to stop
+	run  context.Context // canceled when the server begins to stop
 	stop context.CancelFunc
 	done chan error // why the node stopped by itself
 }
@@ -293,10 +293,10 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 		return nil, errors.Join(err, c.shutdown(ctx))
 	}
 	rest, err := api.New(api.Config{
-		Login: login, Origins: list(m.cfg.Origins), Store: n, Log: m.log.With("part", "api"), Cluster: clusterAPI{m, n}, Snapshots: snapshotAPI{n}, EnrolToken: m.cfg.enrolTokens().CreateEnrolToken,
+		Login: login, Origins: list(m.cfg.Origins), Store: n, Log: m.log.With("part", "api"), Cluster: clusterAPI{m, n}, Snapshots: snapshotAPI{n}, EnrollToken: m.cfg.enrollTokens().CreateEnrollToken,
 		Hooks: webhook.NewSender(allow), Agents: agentAPI{n}, AgentBinary: dispatch.NewBinaries(m.cfg.AgentPackages).Find,
 		LiveOutput:  agentAPI{n}.live,
-		Discovery:   discoveryAPI{n, m.cfg.enrolTokens(), installs},
+		Discovery:   discoveryAPI{n, m.cfg.enrollTokens(), installs},
 		InstallLine: installs.line, Views: views.OwnProgram(), Fleet: &duties.fleet, Observer: m.metrics.observer(),
 		Machines: machines, Platforms: machines, Consoles: consoleAPI{machines, n}, Sessions: sessions,
 		Ready: func(context.Context) error { return m.ready(n) }, Votes: n.CheckVoter, Leads: n.IsLeader, Age: n.Age, Stop: m.stopping(run), PublicURL: m.cfg.PublicURL,

@@ -86,7 +86,7 @@ debug bundle to DATA/bundle.tar.gz.`,
 	return cmd
 }
 
-// runServer runs a node until ctx is cancelled or it fails.
+// runServer runs a node until ctx is canceled or it fails.
 func runServer(ctx context.Context, cfg config, log *slog.Logger) error {
 	stopProfiles, err := serveProfiles(cfg.Pprof, log)
 	if err != nil {

@@ -18,61 +18,61 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// onEnrol enrols a machine or answers with the reason for the refusal.
-func (d *Dispatcher) onEnrol(ctx context.Context, l *link, m bus.Delivery) error {
-	tokenID, err := wire.PeekEnrolToken(m.Body)
+// onEnroll enrolls a machine or answers with the reason for the refusal.
+func (d *Dispatcher) onEnroll(ctx context.Context, l *link, m bus.Delivery) error {
+	tokenID, err := wire.PeekEnrollToken(m.Body)
 	if err != nil {
 		return err
 	}
 	if row, ok := orchestrate.DiscoveryOfToken(d.cfg.Store.Local(), tokenID); ok {
 		return d.onDiscovery(ctx, l, row, m)
 	}
-	token, ok := state.Get[model.EnrolToken](d.cfg.Store.Local(), tokenID)
+	token, ok := state.Get[model.EnrollToken](d.cfg.Store.Local(), tokenID)
 	if !ok {
-		return fmt.Errorf("enrolment with unknown token %.80q", tokenID)
+		return fmt.Errorf("enrollment with unknown token %.80q", tokenID)
 	}
-	e, err := openEnrol(m.Body, tokenID, token.PublicKey)
+	e, err := openEnroll(m.Body, tokenID, token.PublicKey)
 	if err != nil {
 		return err
 	}
 	var agent *model.Agent
 	err = d.cfg.Store.Update(ctx, func(tx *state.Tx) error {
 		var err error
-		agent, err = orchestrate.Enrol(tx, orchestrate.Enrolment{
+		agent, err = orchestrate.Enroll(tx, orchestrate.Enrollment{
 			TokenID: e.Token, AgentID: e.Agent, PublicKey: e.Key, SealingKey: e.SealingKey, Trusted: model.OrgPublicKeys(e.Trusted),
 			Name: e.Name, Facts: e.Facts, Again: e.Again, Report: orchestrate.ReportFacts(e.Inventory),
 		})
 		return err
 	})
 	if errors.Is(err, orchestrate.ErrSuspended) {
-		return d.answerEnrol(ctx, l, token.OrgID, e, nil, notYetError(err.Error()))
+		return d.answerEnroll(ctx, l, token.OrgID, e, nil, notYetError(err.Error()))
 	}
 	if err != nil && transient(err) {
-		return fmt.Errorf("enrol agent %s: %w", e.Agent, err)
+		return fmt.Errorf("enroll agent %s: %w", e.Agent, err)
 	}
 	if err != nil {
 		agent = nil
-		d.log.Info("enrolment refused", "agent", e.Agent, "name", e.Name, "token", e.Token)
+		d.log.Info("enrollment refused", "agent", e.Agent, "name", e.Name, "token", e.Token)
 	}
-	return d.answerEnrol(ctx, l, token.OrgID, e, agent, err)
+	return d.answerEnroll(ctx, l, token.OrgID, e, agent, err)
 }
 
-// openEnrol verifies an enrolment and its reply queue.
-func openEnrol(data []byte, tokenID string, key ed25519.PublicKey) (wire.Enrol, error) {
-	e, err := wire.OpenEnrol(data, key)
+// openEnroll verifies an enrollment and its reply queue.
+func openEnroll(data []byte, tokenID string, key ed25519.PublicKey) (wire.Enroll, error) {
+	e, err := wire.OpenEnroll(data, key)
 	if err != nil {
-		return e, fmt.Errorf("enrolment with token %s: %w", tokenID, err)
+		return e, fmt.Errorf("enrollment with token %s: %w", tokenID, err)
 	}
-	if e.ReplyTo != bus.EnrolReplyQueue(e.Token, e.Agent) {
-		return e, fmt.Errorf("enrolment with token %s: invalid reply queue %.200q", tokenID, e.ReplyTo)
+	if e.ReplyTo != bus.EnrollReplyQueue(e.Token, e.Agent) {
+		return e, fmt.Errorf("enrollment with token %s: invalid reply queue %.200q", tokenID, e.ReplyTo)
 	}
 	return e, nil
 }
 
-// answerEnrol sends a Welcome, or a Refusal if refused is not nil. It declares the agent's queue on every hub before it answers, so
+// answerEnroll sends a Welcome, or a Refusal if refused is not nil. It declares the agent's queue on every hub before it answers, so
 // that the agent can log in anywhere.
-func (d *Dispatcher) answerEnrol(ctx context.Context, l *link, orgID string, e wire.Enrol, agent *model.Agent, refused error) error {
-	answer, err := d.enrolAnswer(orgID, e, agent, refused)
+func (d *Dispatcher) answerEnroll(ctx context.Context, l *link, orgID string, e wire.Enroll, agent *model.Agent, refused error) error {
+	answer, err := d.enrollAnswer(orgID, e, agent, refused)
 	if err != nil {
 		return err
 	}
@@ -83,13 +83,13 @@ func (d *Dispatcher) answerEnrol(ctx context.Context, l *link, orgID string, e w
 		})
 		d.log.Info("enrolled", "agent", agent.ID, "host", agent.HostID, "name", e.Name)
 	}
-	d.sendEnrolAnswer(ctx, l, e, answer)
+	d.sendEnrollAnswer(ctx, l, e, answer)
 	return nil
 }
 
-func (d *Dispatcher) sendEnrolAnswer(ctx context.Context, l *link, e wire.Enrol, answer []byte) {
+func (d *Dispatcher) sendEnrollAnswer(ctx context.Context, l *link, e wire.Enroll, answer []byte) {
 	if err := l.session.Publish(ctx, "", e.ReplyTo, false, answer); err != nil {
-		d.log.Debug("answer to an enrolment not published; the agent will try again", "agent", e.Agent, "error", err)
+		d.log.Debug("answer to an enrollment not published; the agent will try again", "agent", e.Agent, "error", err)
 	}
 }
 
@@ -107,9 +107,9 @@ func (d *Dispatcher) forEachHub(ctx context.Context, what string, do func(ctx co
 	wg.Wait()
 }
 
-// enrolAnswer returns the sealed Welcome for an agent, or a Refusal if refused is not nil. Both lead from the token's key to the
+// enrollAnswer returns the sealed Welcome for an agent, or a Refusal if refused is not nil. Both lead from the token's key to the
 // current keys.
-func (d *Dispatcher) enrolAnswer(orgID string, e wire.Enrol, a *model.Agent, refused error) ([]byte, error) {
+func (d *Dispatcher) enrollAnswer(orgID string, e wire.Enroll, a *model.Agent, refused error) ([]byte, error) {
 	view := d.cfg.Store.Local()
 	receiver := &model.Agent{OrgID: orgID, PublicKey: e.Key, SealingKey: e.SealingKey, OrgKeys: model.OrgPublicKeys(e.Trusted)}
 	if why := notYetError(""); errors.As(refused, &why) {
@@ -138,7 +138,7 @@ func refusalReason(err error) string {
 	if errors.As(err, &e) && e.Code != model.Internal {
 		return strings.Join(e.Messages, "; ")
 	}
-	return "the orchestrator could not enrol this machine; see the log of the leading node"
+	return "the orchestrator could not enroll this machine; see the log of the leading node"
 }
 
 // stepOutcomes converts the result of an order for package agents.

@@ -16,28 +16,28 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 )
 
-// enrolRetry is how long an enrolling agent waits for a response before it repeats its request: there may be no
+// enrollRetry is how long an enrolling agent waits for a response before it repeats its request: there may be no
 // leader.
-const enrolRetry = 10 * time.Second
+const enrollRetry = 10 * time.Second
 
-// RefusedError is the organization's final refusal of an enrolment.
+// RefusedError is the organization's final refusal of an enrollment.
 type RefusedError struct {
 	Reason  string // says what to do about it
-	deleted bool   // answers EnrolOptions.again
+	deleted bool   // answers EnrollOptions.again
 }
 
 // Error implements error.
-func (e *RefusedError) Error() string { return "the enrolment was refused: " + e.Reason }
+func (e *RefusedError) Error() string { return "the enrollment was refused: " + e.Reason }
 
-// maxEnrolFacts is how many bytes of inventory facts an enrolment carries. Larger ones follow when the agent is connected.
-const maxEnrolFacts = 16 << 10
+// maxEnrollFacts is how many bytes of inventory facts an enrollment carries. Larger ones follow when the agent is connected.
+const maxEnrollFacts = 16 << 10
 
-// EnrolOptions configures Enrol.
-type EnrolOptions struct {
+// EnrollOptions configures Enroll.
+type EnrollOptions struct {
 	Log   *slog.Logger
 	URLs  []string // of the bus
 	Proxy string   // as in bus.Config
-	Token wire.EnrolToken
+	Token wire.EnrollToken
 	Name  string            // of the host to become
 	Facts map[string]string // about the machine
 	// Inventory has the facts of the inventory, from which the first change is planned. It may be nil.
@@ -45,16 +45,16 @@ type EnrolOptions struct {
 	// NetDial opens connections to the bus, as in bus.Config.
 	NetDial func(ctx context.Context, network, addr string) (net.Conn, error)
 
-	again bool // only ask whether the agent is unknown and the machine may enrol
+	again bool // only ask whether the agent is unknown and the machine may enroll
 }
 
-// Enrol makes the machine a member and stores its identity in s. It retries until it has a response or ctx ends.
-// A *RefusedError is final. An interrupted Enrol may be repeated, also with the same token.
-func Enrol(ctx context.Context, s *State, o EnrolOptions) error {
+// Enroll makes the machine a member and stores its identity in s. It retries until it has a response or ctx ends.
+// A *RefusedError is final. An interrupted Enroll may be repeated, also with the same token.
+func Enroll(ctx context.Context, s *State, o EnrollOptions) error {
 	pinned := &bus.Pin{Digest: o.Token.CA}
-	conn, err := bus.New(s.enrolConfig(o, pinned))
+	conn, err := bus.New(s.enrollConfig(o, pinned))
 	if err != nil {
-		return fmt.Errorf("enrol: %w", err)
+		return fmt.Errorf("enroll: %w", err)
 	}
 	var id *Identity
 	err = conn.Run(ctx, func(ctx context.Context, session *bus.Session) error {
@@ -62,7 +62,7 @@ func Enrol(ctx context.Context, s *State, o EnrolOptions) error {
 		return err
 	})
 	if err != nil {
-		return fmt.Errorf("enrol: %w", err)
+		return fmt.Errorf("enroll: %w", err)
 	}
 	if o.again {
 		return errors.New("this agent was not deleted")
@@ -71,8 +71,8 @@ func Enrol(ctx context.Context, s *State, o EnrolOptions) error {
 	return s.saveIdentity(*id, pinned.PEM())
 }
 
-// enrolConfig returns how a machine that is not enrolled connects.
-func (s *State) enrolConfig(o EnrolOptions, pinned *bus.Pin) bus.Config {
+// enrollConfig returns how a machine that is not enrolled connects.
+func (s *State) enrollConfig(o EnrollOptions, pinned *bus.Pin) bus.Config {
 	cfg := bus.Config{URLs: o.URLs, Proxy: o.Proxy, NetDial: o.NetDial, Log: o.Log, Name: "muster-agent " + s.AgentID() + " (enrolling)"}
 	if pinned.Digest != "" || pinned.Learn {
 		cfg.TLS = pinned.Config()
@@ -82,9 +82,9 @@ func (s *State) enrolConfig(o EnrolOptions, pinned *bus.Pin) bus.Config {
 }
 
 // tokenLogin returns the bus.Config.Login of a machine that is not enrolled.
-func tokenLogin(token wire.EnrolToken, now func() time.Time) func(context.Context) (string, string, error) {
+func tokenLogin(token wire.EnrollToken, now func() time.Time) func(context.Context) (string, string, error) {
 	return func(context.Context) (string, string, error) {
-		user, at := bus.EnrolUser(token.ID), now()
+		user, at := bus.EnrollUser(token.ID), now()
 		statement, err := wire.SignLogin(user, uint64(max(0, at.UnixNano())), at, token.PrivateKey())
 		return user, statement, err
 	}
@@ -93,10 +93,10 @@ func tokenLogin(token wire.EnrolToken, now func() time.Time) func(context.Contex
 // ErrDeleted is returned by LeaveIfDeleted.
 var ErrDeleted = errors.New("the host of this agent was forgotten")
 
-// LeaveIfDeleted is for Options.Refused. If the agent was deleted, and may enrol again with o.Token, it returns ErrDeleted: close the
-// agent then, and enrol a new one with the same state directory. A token that the agent has used is ignored, so that a host that is
+// LeaveIfDeleted is for Options.Refused. If the agent was deleted, and may enroll again with o.Token, it returns ErrDeleted: close the
+// agent then, and enroll a new one with the same state directory. A token that the agent has used is ignored, so that a host that is
 // forgotten does not return by itself.
-func LeaveIfDeleted(ctx context.Context, s *State, o EnrolOptions) error {
+func LeaveIfDeleted(ctx context.Context, s *State, o EnrollOptions) error {
 	if o.Token.ID == s.Identity.Token {
 		return nil
 	}
@@ -106,17 +106,17 @@ func LeaveIfDeleted(ctx context.Context, s *State, o EnrolOptions) error {
 			return err
 		}
 	}
-	o.Log.Warn("the bus refuses this agent, and the new enrolment token was not used", "error", err)
+	o.Log.Warn("the bus refuses this agent, and the new enrollment token was not used", "error", err)
 	return nil
 }
 
-// leaveIfUnknown deletes the identity and returns ErrDeleted if the token's organization does not know the agent, and would enrol
+// leaveIfUnknown deletes the identity and returns ErrDeleted if the token's organization does not know the agent, and would enroll
 // the machine. Otherwise it returns why not.
-func leaveIfUnknown(ctx context.Context, s *State, o EnrolOptions) error {
-	ctx, cancel := context.WithTimeout(ctx, 2*enrolRetry)
+func leaveIfUnknown(ctx context.Context, s *State, o EnrollOptions) error {
+	ctx, cancel := context.WithTimeout(ctx, 2*enrollRetry)
 	defer cancel()
 	o.again = true
-	err := Enrol(ctx, s, o)
+	err := Enroll(ctx, s, o)
 	if r := (*RefusedError)(nil); !errors.As(err, &r) || !r.deleted {
 		return err
 	}
@@ -124,8 +124,8 @@ func leaveIfUnknown(ctx context.Context, s *State, o EnrolOptions) error {
 }
 
 // requestMembership repeats the request over one connection until the response arrives.
-func requestMembership(ctx context.Context, s *State, o EnrolOptions, session *bus.Session) (*Identity, error) {
-	queue, err := bus.DeclareEnrolReplyQueue(ctx, session, o.Token.ID, s.AgentID())
+func requestMembership(ctx context.Context, s *State, o EnrollOptions, session *bus.Session) (*Identity, error) {
+	queue, err := bus.DeclareEnrollReplyQueue(ctx, session, o.Token.ID, s.AgentID())
 	if err != nil {
 		return nil, fmt.Errorf("declare the queue for the response: %w", err)
 	}
@@ -134,38 +134,38 @@ func requestMembership(ctx context.Context, s *State, o EnrolOptions, session *b
 		return nil, fmt.Errorf("wait for the response: %w", err)
 	}
 	for {
-		e := wire.Enrol{Name: o.Name, SealingKey: s.sealing.public(), Facts: o.Facts, ReplyTo: queue, At: time.Now().UTC(), Again: o.again}
-		if facts, err := json.Marshal(o.Inventory); err == nil && len(o.Inventory) > 0 && len(facts) <= maxEnrolFacts {
+		e := wire.Enroll{Name: o.Name, SealingKey: s.sealing.public(), Facts: o.Facts, ReplyTo: queue, At: time.Now().UTC(), Again: o.again}
+		if facts, err := json.Marshal(o.Inventory); err == nil && len(o.Inventory) > 0 && len(facts) <= maxEnrollFacts {
 			e.Inventory = facts
 		}
-		envelope, err := wire.SignEnrol(o.Token, s.Key, e)
+		envelope, err := wire.SignEnroll(o.Token, s.Key, e)
 		if err != nil {
-			return nil, bus.Stop(fmt.Errorf("sign the enrolment: %w", err))
+			return nil, bus.Stop(fmt.Errorf("sign the enrollment: %w", err))
 		}
-		if err := session.Publish(ctx, bus.ExchangeEnrol, bus.KeyEnrol, true, envelope); err != nil && !errors.Is(err, bus.ErrReturned) {
+		if err := session.Publish(ctx, bus.ExchangeEnroll, bus.KeyEnroll, true, envelope); err != nil && !errors.Is(err, bus.ErrReturned) {
 			return nil, fmt.Errorf("request membership: %w", err)
 		}
-		timer := time.NewTimer(jitter(enrolRetry))
+		timer := time.NewTimer(jitter(enrollRetry))
 		for waiting := true; waiting; {
 			select {
 			case <-ctx.Done():
 				timer.Stop()
 				return nil, ctx.Err()
 			case <-timer.C:
-				o.Log.Info("no response to the enrolment yet; repeating the request")
+				o.Log.Info("no response to the enrollment yet; repeating the request")
 				waiting = false
 			case d, ok := <-answers:
 				if !ok {
 					timer.Stop()
 					return nil, errors.New("the bus closed the queue for the response")
 				}
-				id, err := s.openEnrolAnswer(d.Body, o.Token)
+				id, err := s.openEnrollAnswer(d.Body, o.Token)
 				if id != nil || isRefusal(err) || errors.As(err, new(notYetError)) || errors.As(err, new(*otherKeyError)) {
 					timer.Stop()
 					_ = d.Ack() // the queue is deleted with this connection
 					return id, err
 				}
-				o.Log.Warn("dropped a response to the enrolment", "error", err)
+				o.Log.Warn("dropped a response to the enrollment", "error", err)
 				_ = d.Ack()
 			}
 		}
@@ -177,10 +177,10 @@ func isRefusal(err error) bool {
 	return errors.As(err, &r)
 }
 
-// openEnrolAnswer verifies a response with the key that the token pins, or with its successor. A refusal is a
+// openEnrollAnswer verifies a response with the key that the token pins, or with its successor. A refusal is a
 // *RefusedError that ends the connection. A machine without a token may get a notYetError or an *otherKeyError. After any other error the
 // response is ignored.
-func (s *State) openEnrolAnswer(data []byte, token wire.EnrolToken) (*Identity, error) {
+func (s *State) openEnrollAnswer(data []byte, token wire.EnrollToken) (*Identity, error) {
 	kind, err := wire.PeekKind(data)
 	if err != nil {
 		return nil, err
@@ -199,7 +199,7 @@ func (s *State) openEnrolAnswer(data []byte, token wire.EnrolToken) (*Identity, 
 			return nil, err
 		}
 		if r.NotYet && !token.IsDiscovery() {
-			return nil, fmt.Errorf("the enrolment has to wait: %s", r.Reason)
+			return nil, fmt.Errorf("the enrollment has to wait: %s", r.Reason)
 		}
 		if r.NotYet {
 			return nil, notYetError(r.Reason)

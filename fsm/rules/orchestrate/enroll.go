@@ -21,39 +21,39 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// CreateEnrolToken stores the public key of a new enrolment token. uses is how many agents may enrol with it, 0 for any number; a
+// CreateEnrollToken stores the public key of a new enrollment token. uses is how many agents may enroll with it, 0 for any number; a
 // zero expires means never. The caller generates id and key, and shows the private key once. Errors: NotFound (the environment),
 // Invalid.
-func CreateEnrolToken(tx *state.Tx, envID, id string, key ed25519.PublicKey, uses int, expires time.Time, creator string) (*model.EnrolToken, error) {
+func CreateEnrollToken(tx *state.Tx, envID, id string, key ed25519.PublicKey, uses int, expires time.Time, creator string) (*model.EnrollToken, error) {
 	env, ok := state.Get[model.EnvironmentRow](tx, envID)
 	if !ok || env.Deleting != nil || !lookup.OrgKept(tx, env.OrgID) {
 		return nil, model.Errorf(model.NotFound, "environment not found")
 	}
 	if uses < 0 {
-		return nil, model.Errorf(model.Invalid, "uses is %d: give how many machines may enrol with the token, or 0 for any number", uses)
+		return nil, model.Errorf(model.Invalid, "uses is %d: give how many machines may enroll with the token, or 0 for any number", uses)
 	}
 	if !expires.IsZero() && !expires.After(tx.Now()) {
 		return nil, model.Errorf(model.Invalid, "expires is %s, which is in the past: give a future time, or leave it out", expires.Format(time.RFC3339))
 	}
-	t := &model.EnrolToken{ID: id, OrgID: env.OrgID, EnvID: envID, PublicKey: key, Uses: uses, Expires: expires, Created: tx.Now(), Creator: creator}
+	t := &model.EnrollToken{ID: id, OrgID: env.OrgID, EnvID: envID, PublicKey: key, Uses: uses, Expires: expires, Created: tx.Now(), Creator: creator}
 	return t, state.Put(tx, t)
 }
 
-// TokenKey returns the public key of an enrolment token, even if it is used up or expired: its holder may log in to learn why
+// TokenKey returns the public key of an enrollment token, even if it is used up or expired: its holder may log in to learn why
 // enrolling fails. The token may be that of a discovery. Error: NotFound.
 func TokenKey(r state.Reader, id string) (ed25519.PublicKey, error) {
-	if t, ok := state.Get[model.EnrolToken](r, id); ok {
+	if t, ok := state.Get[model.EnrollToken](r, id); ok {
 		return t.PublicKey, nil
 	}
 	if d, ok := DiscoveryOfToken(r, id); ok {
 		return d.PublicKey, nil
 	}
-	return nil, model.Errorf(model.NotFound, "unknown enrolment token")
+	return nil, model.Errorf(model.NotFound, "unknown enrollment token")
 }
 
 // TokenOrganization returns the id of the organization of a token that TokenKey knows, or "".
 func TokenOrganization(r state.Reader, id string) string {
-	if t, ok := state.Get[model.EnrolToken](r, id); ok {
+	if t, ok := state.Get[model.EnrollToken](r, id); ok {
 		return t.OrgID
 	}
 	if d, ok := DiscoveryOfToken(r, id); ok {
@@ -71,8 +71,8 @@ func AgentKey(r state.Reader, id string) (ed25519.PublicKey, error) {
 	return a.PublicKey, nil
 }
 
-// Enrolment is a request to enrol whose signatures were verified.
-type Enrolment struct {
+// Enrollment is a request to enroll whose signatures were verified.
+type Enrollment struct {
 	TokenID    string
 	AgentID    string
 	PublicKey  ed25519.PublicKey
@@ -82,7 +82,7 @@ type Enrolment struct {
 	Facts      map[string]string
 	// Report stores the inventory facts of the machine, which the first changes need. It may be nil.
 	Report func(tx *state.Tx, h *model.HostRow) error
-	Again  bool // only check whether the agent was deleted and its machine may enrol with new keys
+	Again  bool // only check whether the agent was deleted and its machine may enroll with new keys
 }
 
 // hostNames matches the names that a machine may request. Users may choose others, too.
@@ -143,34 +143,34 @@ func knownProperties(h *model.HostRow, i *model.InstanceRow, facts map[string]st
 	return sortedProperties(sortedProperties([]model.Property{{Key: "hostname", Value: h.Name}}, i.Properties), properties(facts))
 }
 
-// Enrol makes a machine a host in the token's environment. If the same agent repeats its request, it gets the same response and the
+// Enroll makes a machine a host in the token's environment. If the same agent repeats its request, it gets the same response and the
 // token is not used again. A DEFINED host of the requested name is taken over, unless the name would give the machine more
 // than the token allows (gainByName). One that has an agent is not. A name proves nothing: any holder of the token could claim it.
 //
 // Errors, which are shown at the machine: NotFound (the token), Forbidden (used up, expired, gainByName), Conflict (the name), Invalid (the name),
 // Gone (answers e.Again: yes), ErrSuspended.
-func Enrol(tx *state.Tx, e Enrolment) (*model.Agent, error) {
-	token, ok := state.Edit[model.EnrolToken](tx, e.TokenID)
+func Enroll(tx *state.Tx, e Enrollment) (*model.Agent, error) {
+	token, ok := state.Edit[model.EnrollToken](tx, e.TokenID)
 	if ok {
 		_, err := lookup.EnvironmentByID(tx, token.OrgID, token.EnvID)
 		ok = err == nil || token.InstanceID != "" // the host of a provisioned machine may have moved
 	}
 	if !ok {
-		return nil, model.Errorf(model.NotFound, "unknown enrolment token: it was deleted, or belongs to another cluster; ask for a new one")
+		return nil, model.Errorf(model.NotFound, "unknown enrollment token: it was deleted, or belongs to another cluster; ask for a new one")
 	}
 	if a, ok := state.Get[model.Agent](tx, e.AgentID); ok {
 		if a.TokenID == e.TokenID && bytes.Equal(a.PublicKey, e.PublicKey) {
 			return a, nil
 		}
-		return nil, model.Errorf(model.Conflict, "this agent is enrolled already: start it without a token, or empty its state directory to enrol it again")
+		return nil, model.Errorf(model.Conflict, "this agent is enrolled already: start it without a token, or empty its state directory to enroll it again")
 	}
 	if !token.Expires.IsZero() && !tx.Now().Before(token.Expires) {
-		return nil, model.Errorf(model.Forbidden, "the enrolment token expired at %s: ask for a new one", token.Expires.UTC().Format(time.RFC3339))
+		return nil, model.Errorf(model.Forbidden, "the enrollment token expired at %s: ask for a new one", token.Expires.UTC().Format(time.RFC3339))
 	}
 	if token.Uses > 0 && token.Used >= token.Uses {
-		return nil, model.Errorf(model.Forbidden, "the enrolment token was valid for %d enrolment(s) and is used up: ask for a new one", token.Uses)
+		return nil, model.Errorf(model.Forbidden, "the enrollment token was valid for %d enrollment(s) and is used up: ask for a new one", token.Uses)
 	}
-	a, err := enrolWith(tx, token, e)
+	a, err := enrollWith(tx, token, e)
 	if err != nil {
 		return nil, err
 	}
@@ -178,17 +178,17 @@ func Enrol(tx *state.Tx, e Enrolment) (*model.Agent, error) {
 	return a, state.Put(tx, token)
 }
 
-// enrolWith enrols a new agent with a valid token, which need not be stored.
-func enrolWith(tx *state.Tx, token *model.EnrolToken, e Enrolment) (*model.Agent, error) {
+// enrollWith enrolls a new agent with a valid token, which need not be stored.
+func enrollWith(tx *state.Tx, token *model.EnrollToken, e Enrollment) (*model.Agent, error) {
 	if lookup.Suspended(tx, token.OrgID) {
 		return nil, ErrSuspended
 	}
-	host, err := hostOfEnrolment(tx, token, e)
+	host, err := hostOfEnrollment(tx, token, e)
 	if err != nil {
 		return nil, err
 	}
 	if e.Again { // the agent's journal would refuse the orders of a new host, which are numbered from 1
-		return nil, model.Errorf(model.Gone, "this agent was deleted: enrol the machine with new keys")
+		return nil, model.Errorf(model.Gone, "this agent was deleted: enroll the machine with new keys")
 	}
 	if err := applyTokenDefaults(tx, token, host.ID); err != nil {
 		return nil, err
@@ -218,20 +218,20 @@ func enrolWith(tx *state.Tx, token *model.EnrolToken, e Enrolment) (*model.Agent
 	return a, state.Put(tx, &model.Presence{AgentID: a.ID, Up: true, Since: tx.Now()})
 }
 
-// hostOfEnrolment returns the host for a new agent: that of the token, or else the one with the requested name.
-func hostOfEnrolment(tx *state.Tx, token *model.EnrolToken, e Enrolment) (*model.HostRow, error) {
+// hostOfEnrollment returns the host for a new agent: that of the token, or else the one with the requested name.
+func hostOfEnrollment(tx *state.Tx, token *model.EnrollToken, e Enrollment) (*model.HostRow, error) {
 	if token.InstanceID != "" {
 		if h, ok := state.Get[model.HostRow](tx, token.HostID); ok && e.Report != nil {
 			if err := e.Report(tx, h); err != nil {
 				return nil, err
 			}
 		}
-		return enrolMachine(tx, token, e.Facts)
+		return enrollMachine(tx, token, e.Facts)
 	}
 	if token.HostID != "" {
 		h, err := lookup.ByID[model.HostRow](tx, token.OrgID, token.HostID)
 		if err != nil || h.EnvID() != token.EnvID {
-			return nil, model.Errorf(model.Forbidden, "the host of this enrolment token was deleted or moved: ask for a new one")
+			return nil, model.Errorf(model.Forbidden, "the host of this enrollment token was deleted or moved: ask for a new one")
 		}
 		return adoptHost(tx, token.OrgID, token.EnvID, h.Name, token.Labels, properties(e.Facts), e.Report)
 	}
@@ -252,12 +252,12 @@ func hostOfEnrolment(tx *state.Tx, token *model.EnrolToken, e Enrolment) (*model
 		return nil, err
 	}
 	return nil, model.Errorf(model.Forbidden, "the host %q exists and has %s, and this token was not made for it: choose another name with --name. "+
-		"If this is its machine, enrol it with the line from: muster enrol-token create --host %s -O %q -E %q", h.Name, gain, h.Name, lookup.OrganizationName(tx, token.OrgID), env.Name)
+		"If this is its machine, enroll it with the line from: muster enroll-token create --host %s -O %q -E %q", h.Name, gain, h.Name, lookup.OrganizationName(tx, token.OrgID), env.Name)
 }
 
 // gainByName describes what a machine must not get by choosing the name of a host, or returns "". Roles and lists of hosts trust labels
 // and applications, since only people and tokens give them. A label counts before any selector reads it: one may be written later.
-func gainByName(tx *state.Tx, token *model.EnrolToken, hostID string) string {
+func gainByName(tx *state.Tx, token *model.EnrollToken, hostID string) string {
 	h, _ := state.Get[model.HostRow](tx, hostID)
 	if plan.HasSecrets(tx, h) {
 		return "secrets"

@@ -9,11 +9,11 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// SetTokenDefaults sets the labels and applications of the hosts that enrol with a token. Errors: NotFound, Invalid.
-func SetTokenDefaults(tx *state.Tx, orgID, tokenID string, labels model.Labels, applications []string) (*model.EnrolToken, error) {
-	t, ok := state.Edit[model.EnrolToken](tx, tokenID)
+// SetTokenDefaults sets the labels and applications of the hosts that enroll with a token. Errors: NotFound, Invalid.
+func SetTokenDefaults(tx *state.Tx, orgID, tokenID string, labels model.Labels, applications []string) (*model.EnrollToken, error) {
+	t, ok := state.Edit[model.EnrollToken](tx, tokenID)
 	if !ok || t.OrgID != orgID {
-		return nil, model.Errorf(model.NotFound, "unknown enrolment token")
+		return nil, model.Errorf(model.NotFound, "unknown enrollment token")
 	}
 	if err := labels.Validate(); err != nil {
 		return nil, err
@@ -34,9 +34,9 @@ func SetTokenDefaults(tx *state.Tx, orgID, tokenID string, labels model.Labels, 
 // SetTokenHosts says which existing hosts a machine may become with a token: only the one with that name, or with takeOver any,
 // even if it has secrets or other labels. Errors: NotFound (the token, the host), Invalid, Conflict (the host has a machine).
 func SetTokenHosts(tx *state.Tx, orgID, tokenID, host string, takeOver bool) error {
-	t, ok := state.Edit[model.EnrolToken](tx, tokenID)
+	t, ok := state.Edit[model.EnrollToken](tx, tokenID)
 	if !ok || t.OrgID != orgID {
-		return model.Errorf(model.NotFound, "unknown enrolment token")
+		return model.Errorf(model.NotFound, "unknown enrollment token")
 	}
 	if t.TakeOver = takeOver; host == "" {
 		return state.Put(tx, t)
@@ -49,18 +49,18 @@ func SetTokenHosts(tx *state.Tx, orgID, tokenID, host string, takeOver bool) err
 		return err
 	}
 	if _, ok := state.Get[model.InstanceRow](tx, h.ID); ok {
-		return model.Errorf(model.Conflict, "the host %q has a machine already: use muster machine reenrol, or muster machine token while it is provisioned", host)
+		return model.Errorf(model.Conflict, "the host %q has a machine already: use muster machine reenroll, or muster machine token while it is provisioned", host)
 	}
 	t.HostID = h.ID
 	return state.Put(tx, t)
 }
 
 // applyTokenDefaults gives a host those applications of a token that it lacks.
-func applyTokenDefaults(tx *state.Tx, t *model.EnrolToken, hostID string) error {
+func applyTokenDefaults(tx *state.Tx, t *model.EnrollToken, hostID string) error {
 	for _, id := range t.AppIDs {
 		app, err := lookup.ByID[model.ApplicationRow](tx, t.OrgID, id)
 		if err != nil {
-			return model.Errorf(model.Conflict, "an application of the enrolment token was deleted: ask for a new token")
+			return model.Errorf(model.Conflict, "an application of the enrollment token was deleted: ask for a new token")
 		}
 		if ctx, installed := state.Find[model.ContextRow](tx, model.ContextOf(hostID, id)); installed && !ctx.ByRole {
 			continue

@@ -12,7 +12,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-func TestEnrolment(t *testing.T) {
+func TestEnrollment(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
 	w.App(rulestest.WebApp)
@@ -21,7 +21,7 @@ func TestEnrolment(t *testing.T) {
 		return err
 	})
 	w.Token("two", 2, time.Time{})
-	h := w.Enrol("a1", "planned")
+	h := w.Enroll("a1", "planned")
 	if n := len(w.Open(h)); n != 1 {
 		t.Errorf("%d changes for the planned host's application, want 1", n)
 	}
@@ -30,54 +30,54 @@ func TestEnrolment(t *testing.T) {
 		t.Errorf("agent %+v", a)
 	}
 	w.Do(func(tx *state.Tx) error {
-		_, err := orchestrate.Enrol(tx, rulestest.Enrolment("two", "a2", "h2"))
+		_, err := orchestrate.Enroll(tx, rulestest.Enrollment("two", "a2", "h2"))
 		return err
 	})
-	w.WritesNothing("the same enrolment asked again", func() {
+	w.WritesNothing("the same enrollment asked again", func() {
 		w.Do(func(tx *state.Tx) error {
-			_, err := orchestrate.Enrol(tx, rulestest.Enrolment("two", "a2", "h2"))
+			_, err := orchestrate.Enroll(tx, rulestest.Enrollment("two", "a2", "h2"))
 			return err
 		})
 	})
 	w.Do(func(tx *state.Tx) error {
-		_, err := orchestrate.Enrol(tx, rulestest.Enrolment("two", "a3", "h3"))
+		_, err := orchestrate.Enroll(tx, rulestest.Enrollment("two", "a3", "h3"))
 		return err
 	})
 
 	now := time.Now()
 	w.Token("old", 0, now.Add(time.Hour))
 	w.DB.SetClock(func() time.Time { return now.Add(time.Hour + time.Second) })
-	impostor := rulestest.Enrolment("any", "a2", "h9")
+	impostor := rulestest.Enrollment("any", "a2", "h9")
 	impostor.PublicKey = rulestest.KeyOf("another")
 	for _, c := range []struct {
 		name string
-		e    orchestrate.Enrolment
+		e    orchestrate.Enrollment
 		code model.Code
 		text string
 	}{
-		{"used up", rulestest.Enrolment("two", "a4", "h4"), model.Forbidden, "valid for 2 enrolment(s) and is used up"},
-		{"expired", rulestest.Enrolment("old", "a4", "h4"), model.Forbidden, "expired at"},
-		{"unknown token", rulestest.Enrolment("none", "a4", "h4"), model.NotFound, "ask for a new one"},
-		{"a name with a machine", rulestest.Enrolment("any", "a4", "planned"), model.Conflict, "another name"},
-		{"an agent with another token", rulestest.Enrolment("any", "a2", "h2"), model.Conflict, "enrolled already"},
+		{"used up", rulestest.Enrollment("two", "a4", "h4"), model.Forbidden, "valid for 2 enrollment(s) and is used up"},
+		{"expired", rulestest.Enrollment("old", "a4", "h4"), model.Forbidden, "expired at"},
+		{"unknown token", rulestest.Enrollment("none", "a4", "h4"), model.NotFound, "ask for a new one"},
+		{"a name with a machine", rulestest.Enrollment("any", "a4", "planned"), model.Conflict, "another name"},
+		{"an agent with another token", rulestest.Enrollment("any", "a2", "h2"), model.Conflict, "enrolled already"},
 		{"an agent's id with another key", impostor, model.Conflict, "enrolled already"},
-		{"no name", rulestest.Enrolment("any", "a4", ""), model.Invalid, "--name"},
-		{"a path for a name", rulestest.Enrolment("any", "a4", "../h"), model.Invalid, "--name"},
-		{"a long name", rulestest.Enrolment("any", "a4", strings.Repeat("h", 300)), model.Invalid, "--name"},
+		{"no name", rulestest.Enrollment("any", "a4", ""), model.Invalid, "--name"},
+		{"a path for a name", rulestest.Enrollment("any", "a4", "../h"), model.Invalid, "--name"},
+		{"a long name", rulestest.Enrollment("any", "a4", strings.Repeat("h", 300)), model.Invalid, "--name"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			w.Refused(c.code, c.text, func(tx *state.Tx) error { _, err := orchestrate.Enrol(tx, c.e); return err })
+			w.Refused(c.code, c.text, func(tx *state.Tx) error { _, err := orchestrate.Enroll(tx, c.e); return err })
 		})
 	}
 }
 
-func TestEnrolTokens(t *testing.T) {
+func TestEnrollTokens(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
 	past := time.Now().Add(-time.Minute)
 	make := func(env string, uses int, expires time.Time) func(tx *state.Tx) error {
 		return func(tx *state.Tx) error {
-			_, err := orchestrate.CreateEnrolToken(tx, env, "t", rulestest.KeyOf("t"), uses, expires, "alice")
+			_, err := orchestrate.CreateEnrollToken(tx, env, "t", rulestest.KeyOf("t"), uses, expires, "alice")
 			return err
 		}
 	}
@@ -85,7 +85,7 @@ func TestEnrolTokens(t *testing.T) {
 	w.Refused(model.Invalid, "uses is -1", make(w.Env, -1, time.Time{}))
 	w.Refused(model.Invalid, "which is in the past", make(w.Env, 0, past))
 	w.Token("t", 3, time.Time{})
-	if token, ok := state.Get[model.EnrolToken](w.DB.Local(), "t"); !ok || token.Uses != 3 || token.Creator != "alice" {
+	if token, ok := state.Get[model.EnrollToken](w.DB.Local(), "t"); !ok || token.Uses != 3 || token.Creator != "alice" {
 		t.Errorf("token %+v", token)
 	}
 	if key, err := orchestrate.TokenKey(w.DB.Local(), "t"); err != nil || !key.Equal(rulestest.KeyOf("t")) {
@@ -105,7 +105,7 @@ func TestEnrolTokens(t *testing.T) {
 func TestMovedHostTakesItsAgentAlong(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
-	h := w.Enrol("a1", "h1")
+	h := w.Enroll("a1", "h1")
 	var other string
 	w.Do(func(tx *state.Tx) error {
 		e, err := orchestrate.CreateEnvironment(tx, w.Org, model.Environment{Name: "Other"})

@@ -9,14 +9,14 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 )
 
-func enrolTokenCreate() command {
-	return command{use: "create", short: "Create a token, and print the line that installs and enrols a machine with it", route: "enroltokens.create", send: printInstallLine,
+func enrollTokenCreate() command {
+	return command{use: "create", short: "Create a token, and print the line that installs and enrolls a machine with it", route: "enrolltokens.create", send: printInstallLine,
 		long: "Prints one line to paste into a shell on each machine. It downloads install.sh from the node, checks its SHA-256 and runs it.\n" +
 			"Each machine becomes a host of the environment, named after its host name, with the labels and applications given here.\n" +
 			"An existing host without a machine is taken over by its name. If it has secrets or other labels, that needs --host or --take-over.\n" +
 			"The line contains the token, which is a secret and is printed only now.",
 		flags: func(f *pflag.FlagSet) {
-			f.Int("uses", 0, "how many machines may enrol with it (default: any number, until it expires)")
+			f.Int("uses", 0, "how many machines may enroll with it (default: any number, until it expires)")
 			f.String("expires", "24h", "how long it is valid")
 			f.StringSlice("label", nil, "label of its hosts, as `KEY=VALUE`; may be repeated")
 			f.StringSlice("application", nil, "application to install on its hosts; may be repeated")
@@ -34,7 +34,7 @@ func enrolTokenCreate() command {
 				uses = 1
 			}
 			labels, err := changeLabels(nil, s.list("label"))
-			op.Body = spec.EnrolTokenRequest{Uses: &uses, Expires: s.text("expires"), Labels: labels, Applications: s.list("application"),
+			op.Body = spec.EnrollTokenRequest{Uses: &uses, Expires: s.text("expires"), Labels: labels, Applications: s.list("application"),
 				Host: s.text("host"), TakeOver: s.on("take-over")}
 			return err
 		}}
@@ -49,7 +49,7 @@ func printInstallLine(s *session, op client.Op) error {
 	if s.on("token-only") || s.whole() {
 		return printToken(s, op)
 	}
-	var t spec.EnrolToken
+	var t spec.EnrollToken
 	if err := s.cl.Call(s.ctx, op, &t); err != nil {
 		return err
 	}

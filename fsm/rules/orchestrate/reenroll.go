@@ -8,20 +8,20 @@ import (
 )
 
 // Separate ends the identity that a host's machine shares with a copy of it: the keys of both are refused from now on. The machine
-// that enrols with the given new token becomes the host's, gets the pending changes, and all its applications are installed again, since
+// that enrolls with the given new token becomes the host's, gets the pending changes, and all its applications are installed again, since
 // it may lack changes that only the copy carried out. It may be called again with another token. Errors: NotFound (the host, the instance,
 // the token), Conflict (the machine is being provisioned, or a driver works on it).
 func Separate(tx *state.Tx, orgID, hostID, tokenID string) error {
-	return withStoredToken(tx, tokenID, func(token *model.EnrolToken) error {
+	return withStoredToken(tx, tokenID, func(token *model.EnrollToken) error {
 		return replaceAgent(tx, orgID, hostID, token, "the machine was separated from its copy")
 	})
 }
 
 // withStoredToken stores the changes that bind makes to a token. Errors: NotFound, and those of bind.
-func withStoredToken(tx *state.Tx, tokenID string, bind func(*model.EnrolToken) error) error {
-	token, ok := state.Edit[model.EnrolToken](tx, tokenID)
+func withStoredToken(tx *state.Tx, tokenID string, bind func(*model.EnrollToken) error) error {
+	token, ok := state.Edit[model.EnrollToken](tx, tokenID)
 	if !ok {
-		return model.Errorf(model.NotFound, "unknown enrolment token")
+		return model.Errorf(model.NotFound, "unknown enrollment token")
 	}
 	if err := bind(token); err != nil {
 		return err
@@ -29,21 +29,21 @@ func withStoredToken(tx *state.Tx, tokenID string, bind func(*model.EnrolToken) 
 	return state.Put(tx, token)
 }
 
-// Reenrol is like Separate for a machine that was reinstalled. Pending changes are cancelled, since they assume what was on the old
+// Reenroll is like Separate for a machine that was reinstalled. Pending changes are canceled, since they assume what was on the old
 // machine, and its failures no longer count. The host keeps its processed changes, its settings and its applications.
-func Reenrol(tx *state.Tx, orgID, hostID, tokenID string) error {
-	return withStoredToken(tx, tokenID, func(token *model.EnrolToken) error { return reenrol(tx, orgID, hostID, token) })
+func Reenroll(tx *state.Tx, orgID, hostID, tokenID string) error {
+	return withStoredToken(tx, tokenID, func(token *model.EnrollToken) error { return reenroll(tx, orgID, hostID, token) })
 }
 
-func reenrol(tx *state.Tx, orgID, hostID string, token *model.EnrolToken) error {
+func reenroll(tx *state.Tx, orgID, hostID string, token *model.EnrollToken) error {
 	const why = "the machine was reinstalled"
 	if err := replaceAgent(tx, orgID, hostID, token, why); err != nil {
 		return err
 	}
 	for _, id := range state.Keys[model.Change](tx, model.OpenChangesOf(hostID)) {
 		c, _ := agents.EditChange(tx, id)
-		c.Cancelled = true
-		agents.EndPending(c, agents.CancelledPrefix+why, false)
+		c.Canceled = true
+		agents.EndPending(c, agents.CanceledPrefix+why, false)
 		if err := notify.ChangeEnded(tx, c); err != nil {
 			return err
 		}
@@ -56,8 +56,8 @@ func reenrol(tx *state.Tx, orgID, hostID string, token *model.EnrolToken) error 
 	return state.Put(tx, i)
 }
 
-// replaceAgent deletes the agent of a host, and lets only the given token enrol the next one. It changes the token, but does not store it.
-func replaceAgent(tx *state.Tx, orgID, hostID string, token *model.EnrolToken, why string) error {
+// replaceAgent deletes the agent of a host, and lets only the given token enroll the next one. It changes the token, but does not store it.
+func replaceAgent(tx *state.Tx, orgID, hostID string, token *model.EnrollToken, why string) error {
 	i, err := instanceFor(tx, orgID, hostID)
 	if err != nil {
 		return err
@@ -65,9 +65,9 @@ func replaceAgent(tx *state.Tx, orgID, hostID string, token *model.EnrolToken, w
 	if w, ok := state.Get[model.MachineWork](tx, i.ID); ok && w.Blocks() {
 		return model.Errorf(model.Conflict, "the machine is being worked on: wait until muster machine operation list does not show it")
 	}
-	for _, t := range state.List[model.EnrolToken](tx, model.EnrolTokensOf(token.EnvID)) {
+	for _, t := range state.List[model.EnrollToken](tx, model.EnrollTokensOf(token.EnvID)) {
 		if t.InstanceID == i.ID && t.Used < t.Uses {
-			state.Delete[model.EnrolToken](tx, t.ID) // of an earlier call
+			state.Delete[model.EnrollToken](tx, t.ID) // of an earlier call
 		}
 	}
 	token.HostID, token.InstanceID = hostID, i.ID
@@ -86,5 +86,5 @@ func replaceAgent(tx *state.Tx, orgID, hostID string, token *model.EnrolToken, w
 	if err := state.Put(tx, i); err != nil {
 		return err
 	}
-	return notify.Host(tx, model.AgentLogOf, model.NoticeAgent, hostID, why+": its agent has to enrol again"+AskedBy(tx))
+	return notify.Host(tx, model.AgentLogOf, model.NoticeAgent, hostID, why+": its agent has to enroll again"+AskedBy(tx))
 }

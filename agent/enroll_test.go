@@ -46,13 +46,13 @@ func openState(t *testing.T, dir string) *State {
 	return s
 }
 
-func TestEnrol(t *testing.T) {
+func TestEnroll(t *testing.T) {
 	t.Parallel()
 	o := agenttest.Start(t)
 	dir := filepath.Join(t.TempDir(), "new", "state")
 	s := openState(t, dir)
-	opts := EnrolOptions{Log: slog.New(slog.DiscardHandler), URLs: []string{o.URL}, Token: o.Token, Name: "web1", Facts: Facts("")}
-	if err := Enrol(t.Context(), s, opts); err != nil {
+	opts := EnrollOptions{Log: slog.New(slog.DiscardHandler), URLs: []string{o.URL}, Token: o.Token, Name: "web1", Facts: Facts("")}
+	if err := Enroll(t.Context(), s, opts); err != nil {
 		t.Fatal(err)
 	}
 	want := Identity{Agent: s.AgentID(), Organization: "Acme", Environment: "Test", Host: "web1", OrgID: o.Token.OrgID, Epoch: 1, Token: o.Token.ID, PinnedCA: true,
@@ -68,13 +68,13 @@ func TestEnrol(t *testing.T) {
 	if exp, _ := json.Marshal(want); string(got) != string(exp) {
 		t.Errorf("identity %s, want %s", got, exp)
 	}
-	// After a crash before the identity was stored, the same agent enrols again.
-	if err := Enrol(t.Context(), s, opts); err != nil || s.Identity.Agent != want.Agent {
-		t.Errorf("the second enrolment: %v", err)
+	// After a crash before the identity was stored, the same agent enrolls again.
+	if err := Enroll(t.Context(), s, opts); err != nil || s.Identity.Agent != want.Agent {
+		t.Errorf("the second enrollment: %v", err)
 	}
 }
 
-func TestEnrolRejectsBusWithoutPinnedCA(t *testing.T) {
+func TestEnrollRejectsBusWithoutPinnedCA(t *testing.T) {
 	t.Parallel()
 	o := agenttest.Start(t)
 	s := openState(t, t.TempDir())
@@ -85,7 +85,7 @@ func TestEnrolRejectsBusWithoutPinnedCA(t *testing.T) {
 	defer cancel()
 	done := make(chan error, 1)
 	go func() {
-		done <- Enrol(ctx, s, EnrolOptions{Log: slog.New(slog.NewTextHandler(log, nil)), URLs: []string{o.URL}, Token: token})
+		done <- Enroll(ctx, s, EnrollOptions{Log: slog.New(slog.NewTextHandler(log, nil)), URLs: []string{o.URL}, Token: token})
 	}()
 	poll.Until(t, "the refusal of the bus", func() bool { return log.has("does not present the CA that the token pins") })
 	cancel()
@@ -94,10 +94,10 @@ func TestEnrolRejectsBusWithoutPinnedCA(t *testing.T) {
 	}
 }
 
-func TestEnrolmentAnswersAreVerified(t *testing.T) {
+func TestEnrollmentAnswersAreVerified(t *testing.T) {
 	t.Parallel()
 	org, other := fakeKey(1), fakeKey(3)
-	token := wire.EnrolToken{ID: "t1", Seed: make([]byte, ed25519.SeedSize), Key: org.Public().(ed25519.PublicKey)}
+	token := wire.EnrollToken{ID: "t1", Seed: make([]byte, ed25519.SeedSize), Key: org.Public().(ed25519.PublicKey)}
 	s := openState(t, t.TempDir())
 	ours := agenttest.KeysFor(org, s.Key.Public().(ed25519.PublicKey), s.sealing.public())
 	theirs, elsewhere, bare := agenttest.KeysFor(other, ours.AgentKey, ours.AgentSealingKey), ours, ours
@@ -123,7 +123,7 @@ func TestEnrolmentAnswersAreVerified(t *testing.T) {
 		"an order in its place": {seal(wire.KindOrder, ours), false, false},
 		"nonsense":              {[]byte("hello"), false, false},
 	} {
-		w, err := s.openEnrolAnswer(c.data, token)
+		w, err := s.openEnrollAnswer(c.data, token)
 		if (w != nil) != c.welcome || isRefusal(err) != c.refused || (err == nil) != c.welcome {
 			t.Errorf("%s: %+v, %v", name, w, err)
 		}
@@ -154,7 +154,7 @@ func TestOpenState(t *testing.T) {
 		if err := os.WriteFile(path, []byte(data), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := OpenState(dir); err == nil || !strings.Contains(err.Error(), "enrol this machine again") {
+		if _, err := OpenState(dir); err == nil || !strings.Contains(err.Error(), "enroll this machine again") {
 			t.Errorf("a damaged %s: %v", name, err)
 		}
 		if readErr == nil {
@@ -209,7 +209,7 @@ func TestLostIdentityMakesNewAgent(t *testing.T) {
 		return s.AgentID()
 	}
 	if reopen() != first {
-		t.Error("an interrupted enrolment continued with other keys")
+		t.Error("an interrupted enrollment continued with other keys")
 	}
 	if err := s.saveIdentity(Identity{Agent: first, Keys: agenttest.OrganizationKeys(fakeKey(1))}, []byte("ca")); err != nil {
 		t.Fatal(err)
@@ -230,7 +230,7 @@ func TestLostIdentityMakesNewAgent(t *testing.T) {
 		t.Fatal(err)
 	}
 	if reopen() == first || s.Identity != nil {
-		t.Error("a machine that has to enrol again keeps its keys")
+		t.Error("a machine that has to enroll again keeps its keys")
 	}
 	for _, name := range []string{"journal", "expected.json", caFile} {
 		if _, err := os.Lstat(filepath.Join(dir, name)); !os.IsNotExist(err) {
