@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/internal/filetree"
+	"github.com/muster-hq/muster/fsm/model/filetree"
 )
 
 // bodyKind is the kind of body that an endpoint accepts.

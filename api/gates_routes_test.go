@@ -14,10 +14,10 @@ import (
 	"github.com/muster-hq/muster/api"
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/model/filetree"
 	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/rules/inventory"
 	"github.com/muster-hq/muster/fsm/state"
-	"github.com/muster-hq/muster/internal/filetree"
 )
 
 // probe is a store that, once it is on, notes what each write would do to machines and commits none.

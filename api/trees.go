@@ -2,9 +2,9 @@ package api
 
 import (
 	"github.com/muster-hq/muster/api/auth"
+	"github.com/muster-hq/muster/fsm/model/filetree"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
-	"github.com/muster-hq/muster/internal/filetree"
 )
 
 func treeEndpoints() map[string]endpoint {

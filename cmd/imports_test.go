@@ -45,8 +45,8 @@ func rules() []rule {
 		{[]string{"fsm/model"}, nil, nil, "the nouns import nothing of ours"},
 		{[]string{"internal/freemarker"}, nil, nil, "the template engine imports nothing of ours"},
 		{[]string{"deploy"}, nil, nil, "the installer knows only addresses and files"},
-		{[]string{"internal/filetree"}, nil, []string{"fsm/model"}, "server, client and agent read the same trees"},
-		{[]string{"library"}, nil, []string{"fsm/model", "internal/ordered"}, "the library is data"},
+		{[]string{"fsm/model/filetree"}, nil, []string{"fsm/model"}, "server, client and agent read the same trees"},
+		{[]string{"library"}, nil, []string{"fsm/model", "fsm/model/ordered"}, "the library is data"},
 		{[]string{"fsm/seal"}, nil, nil, "sealing imports nothing of ours"},
 		{[]string{"internal/jsonschema"}, nil, nil, "checking values imports nothing of ours"},
 		{[]string{"fsm/state"}, nil, []string{"fsm/model", "fsm/seal"}, "the state knows rows, not rules"},
@@ -60,11 +60,11 @@ func rules() []rule {
 		{[]string{"fsm/rules/document"}, nil, []string{"fsm/model", "fsm/state", "fsm/rules/lookup", "fsm/rules/usage", "fsm/rules/plan", "fsm/rules/notify", "fsm/rules/agents", "internal/freemarker"}, "documents are read, not written"},
 		{[]string{"fsm/rules/orchestrate"}, nil, []string{"fsm/rules/agents", "fsm/rules/fleet", "fsm/rules/inventory", "fsm/rules/document", "fsm/model", "internal/jsonschema", "fsm/state", "fsm/rules/lookup", "fsm/rules/usage", "fsm/rules/plan", "fsm/rules/notify", "internal/freemarker"}, "writes are functions over a Tx"},
 		{[]string{"fsm/rules/rulestest"}, nil, []string{"fsm", "internal/freemarker", "internal/jsonschema"}, "rules are tested without API, cluster or bus"},
-		{[]string{"api"}, []string{"api/client", "api/spec", "api/auth", "api/archive"}, []string{"fsm/model", "fsm/state", "fsm/rules/lookup", "fsm/rules/usage", "fsm/rules/plan", "fsm/rules/notify", "fsm/rules/account", "fsm/rules/agents", "fsm/rules/document", "fsm/rules/fleet", "fsm/rules/inventory", "fsm/rules/gate", "fsm/rules/jobs", "fsm/rules/rollout", "fsm/rules/drift", "fsm/rules/orchestrate", "internal/jsonschema", "internal/freemarker", "internal/limits", "internal/ordered", "library"}, apart},
-		{[]string{"api/archive"}, nil, []string{"fsm/model", "internal/ordered"}, "server and client read the same archives"},
-		{[]string{"api/spec"}, nil, []string{"fsm/model", "internal/ordered"}, "shapes on the wire"},
-		{[]string{"api/auth"}, nil, []string{"fsm/model", "api/spec", "internal/limits", "internal/ordered"}, "the rules of rights are pure"},
-		{[]string{"api/client"}, nil, []string{"fsm/model", "api/spec", "api/archive", "internal/ordered", "library"}, "the client carries no server code"},
+		{[]string{"api"}, []string{"api/client", "api/spec", "api/auth", "api/archive"}, []string{"fsm/model", "fsm/state", "fsm/rules/lookup", "fsm/rules/usage", "fsm/rules/plan", "fsm/rules/notify", "fsm/rules/account", "fsm/rules/agents", "fsm/rules/document", "fsm/rules/fleet", "fsm/rules/inventory", "fsm/rules/gate", "fsm/rules/jobs", "fsm/rules/rollout", "fsm/rules/drift", "fsm/rules/orchestrate", "internal/jsonschema", "internal/freemarker", "internal/limits", "fsm/model/ordered", "library"}, apart},
+		{[]string{"api/archive"}, nil, []string{"fsm/model", "fsm/model/ordered"}, "server and client read the same archives"},
+		{[]string{"api/spec"}, nil, []string{"fsm/model", "fsm/model/ordered"}, "shapes on the wire"},
+		{[]string{"api/auth"}, nil, []string{"fsm/model", "api/spec", "internal/limits", "fsm/model/ordered"}, "the rules of rights are pure"},
+		{[]string{"api/client"}, nil, []string{"fsm/model", "api/spec", "api/archive", "fsm/model/ordered", "library"}, "the client carries no server code"},
 		{[]string{"cluster"}, nil, []string{"fsm"}, apart},
 		{[]string{"cluster/storage"}, nil, nil, "what raft stores has no meaning to its storage"},
 		{[]string{"dispatch/wire"}, nil, nil, "both sides import the wire"},
@@ -75,10 +75,10 @@ func rules() []rule {
 		{[]string{"dispatch/provision"}, nil, []string{"fsm", "drivers", "internal/freemarker"}, apart},
 		{[]string{"drivers"}, []string{"drivers/simulate"}, []string{"fsm/model"}, "a driver knows machines, and neither state nor bus"},
 		{[]string{"drivers/simulate"}, nil, []string{"drivers", "fsm/model", "agent", "dispatch/wire", "dispatch/bus"}, "a simulated machine is an agent"},
-		{[]string{"agent/standalone", "cmd/muster-agent"}, nil, []string{"agent", "dispatch/wire", "dispatch/bus", "api/archive", "fsm/model", "fsm/state", "fsm/rules/lookup", "fsm/rules/plan", "internal/jsonschema", "internal/freemarker", "internal/heap", "internal/ordered"}, "without an orchestrator the agent plans, but has no API, cluster or rules of writes"},
+		{[]string{"agent/standalone", "cmd/muster-agent"}, nil, []string{"agent", "dispatch/wire", "dispatch/bus", "api/archive", "fsm/model", "fsm/state", "fsm/rules/lookup", "fsm/rules/plan", "internal/jsonschema", "internal/freemarker", "internal/heap", "fsm/model/ordered"}, "without an orchestrator the agent plans, but has no API, cluster or rules of writes"},
 		{[]string{"agent/plugin"}, nil, []string{"agent", "dispatch/wire", "internal/jsonschema"}, "plugins have schemas like those of settings"},
 		{[]string{"agent"}, []string{"agent/agenttest", "agent/plugin", "agent/standalone"}, []string{"dispatch/wire", "dispatch/bus"}, "the agent carries no server code"},
-		{[]string{"cmd/muster/internal/cli"}, nil, []string{"api/archive", "api/client", "api/spec", "cluster", "fsm", "internal/freemarker", "internal/ordered", "library"}, "client commands start no server"},
+		{[]string{"cmd/muster/internal/cli"}, nil, []string{"api/archive", "api/client", "api/spec", "cluster", "fsm", "internal/freemarker", "fsm/model/ordered", "library"}, "client commands start no server"},
 		{[]string{"cmd/muster/internal/serve"}, nil, []string{"api", "cluster", "deploy", "dispatch", "drivers", "agent", "fsm", "internal", "library"}, "a server needs no client commands"},
 	}
 }
@@ -91,7 +91,7 @@ func TestImportTable(t *testing.T) {
 				continue
 			}
 			may := append(slices.Clone(r.may), "internal/atomicfile", "internal/osrelease", "internal/egress", "internal/limits", "internal/sdnotify", "fsm/seal") // import nothing of ours
-			may = append(may, "internal/filetree")                                                                                                                 // imports only the model
+			may = append(may, "fsm/model/filetree")                                                                                                                // imports only the model
 			may = append(may, "internal/allow", "internal/collection", "internal/jsonschema", "internal/pattern", "internal/selector", "internal/typo")            // check strings and values
 			if strings.HasSuffix(p, "test") {                                                                                                                      // test helpers may ask for ports and wait
 				may = append(may, "internal/freeport", "internal/poll")

@@ -16,10 +16,10 @@ import (
 
 	"github.com/muster-hq/muster/api/archive"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/model/filetree"
+	"github.com/muster-hq/muster/fsm/model/ordered"
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
-	"github.com/muster-hq/muster/internal/filetree"
-	"github.com/muster-hq/muster/internal/ordered"
 )
 
 // local is the name of the organization and of the environment in templates.

@@ -19,7 +19,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/internal/filetree"
+	"github.com/muster-hq/muster/fsm/model/filetree"
 )
 
 // Format and Version are in the manifest of each archive.

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/internal/ordered"
+	"github.com/muster-hq/muster/fsm/model/ordered"
 )
 
 // Mask replaces a secret in a document (docs/reference/api-contract.md, section 1.3).

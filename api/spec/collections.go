@@ -8,8 +8,8 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/model/ordered"
 	"github.com/muster-hq/muster/internal/collection"
-	"github.com/muster-hq/muster/internal/ordered"
 )
 
 // collectionsJSON is generated from the structs of the attributes and their comments: go generate ./api/spec.

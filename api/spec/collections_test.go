@@ -20,8 +20,8 @@ import (
 
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/model/ordered"
 	"github.com/muster-hq/muster/internal/collection"
-	"github.com/muster-hq/muster/internal/ordered"
 )
 
 // comments holds the comments of structs and fields by names such as "model.File" and "model.File.Path".

@@ -14,8 +14,8 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/muster-hq/muster/fsm/model/ordered"
 	"github.com/muster-hq/muster/internal/allow"
-	"github.com/muster-hq/muster/internal/ordered"
 )
 
 // defaultConfig is the configuration file of an installed agent.

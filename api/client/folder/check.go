@@ -9,7 +9,7 @@ import (
 
 	"github.com/muster-hq/muster/api/archive"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/internal/ordered"
+	"github.com/muster-hq/muster/fsm/model/ordered"
 )
 
 // Check returns a warning for each part of a folder that Apply ignores. server is nil if the organization does not exist. The error

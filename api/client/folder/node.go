@@ -14,7 +14,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/internal/ordered"
+	"github.com/muster-hq/muster/fsm/model/ordered"
 )
 
 // Limits of a site, since aliases can make a short text large.

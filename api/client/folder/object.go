@@ -10,8 +10,8 @@ import (
 	"github.com/muster-hq/muster/api/archive"
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/internal/filetree"
-	"github.com/muster-hq/muster/internal/ordered"
+	"github.com/muster-hq/muster/fsm/model/filetree"
+	"github.com/muster-hq/muster/fsm/model/ordered"
 )
 
 // Object is an object of an organization with its document and files.

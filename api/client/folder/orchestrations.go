@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/internal/ordered"
+	"github.com/muster-hq/muster/fsm/model/ordered"
 )
 
 // isProcedure reports whether a type is that of orchestrations or pipelines. A site writes their lists in order, without numbers, and their

@@ -15,7 +15,7 @@ import (
 
 	"github.com/muster-hq/muster/api/archive"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/internal/ordered"
+	"github.com/muster-hq/muster/fsm/model/ordered"
 	"github.com/muster-hq/muster/internal/selector"
 )
 

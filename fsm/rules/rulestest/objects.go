@@ -5,11 +5,11 @@ import (
 	"testing/fstest"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/model/filetree"
 	"github.com/muster-hq/muster/fsm/rules/document"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
-	"github.com/muster-hq/muster/internal/filetree"
 )
 
 // WritesNothing checks that fn writes nothing.

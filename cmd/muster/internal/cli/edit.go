@@ -15,7 +15,7 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/internal/ordered"
+	"github.com/muster-hq/muster/fsm/model/ordered"
 )
 
 const editHelp = `Change one in an editor: $VISUAL, else $EDITOR, else vi. It edits the document as YAML. When it

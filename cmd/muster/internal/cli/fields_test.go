@@ -11,7 +11,7 @@ import (
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/client/folder"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/internal/ordered"
+	"github.com/muster-hq/muster/fsm/model/ordered"
 )
 
 // fieldsWithoutEffect returns the fields that may be ignored silently, with the reason. A key is the end of a field's path.

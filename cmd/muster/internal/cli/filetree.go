@@ -5,7 +5,7 @@ import (
 	"os"
 
 	"github.com/muster-hq/muster/api/client"
-	"github.com/muster-hq/muster/internal/filetree"
+	"github.com/muster-hq/muster/fsm/model/filetree"
 )
 
 // treeCommand returns the commands for the contents of an application's trees.

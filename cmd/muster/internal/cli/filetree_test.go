@@ -10,7 +10,7 @@ import (
 	"testing/fstest"
 
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/internal/filetree"
+	"github.com/muster-hq/muster/fsm/model/filetree"
 )
 
 // folder creates a folder with files, and returns its path.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/ohler55/ojg/jp"
 
-	"github.com/muster-hq/muster/internal/ordered"
+	"github.com/muster-hq/muster/fsm/model/ordered"
 )
 
 // jsonPath is the parsed value of -o jsonpath=...: strings and expressions.

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/muster-hq/muster/internal/ordered"
+	"github.com/muster-hq/muster/fsm/model/ordered"
 )
 
 // TestListPrinter checks that listPrinter prints the same as printDocument, each item at once.

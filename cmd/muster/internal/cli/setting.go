@@ -14,8 +14,8 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/model/ordered"
 	"github.com/muster-hq/muster/fsm/seal"
-	"github.com/muster-hq/muster/internal/ordered"
 )
 
 func extendSetting(n noun, c *command) {

@@ -11,8 +11,8 @@ import (
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/model/ordered"
 	"github.com/muster-hq/muster/internal/freemarker"
-	"github.com/muster-hq/muster/internal/ordered"
 )
 
 func delimiterFlags(f *pflag.FlagSet) {

@@ -14,7 +14,7 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/internal/filetree"
+	"github.com/muster-hq/muster/fsm/model/filetree"
 )
 
 func check(t testing.TB, err error) {
