@@ -144,9 +144,16 @@ func Open(o Options) (*Agent, error) {
 		journalErr: make(chan error, 1),
 		wake:       make(chan struct{}, 1),
 	}
-	a.stateDir, a.proxy, a.netDial, a.connected, a.binary = o.State, o.Proxy, o.NetDial, o.Connected, o.Binary
-	a.streams.handlers, a.streams.answered = o.Streams, map[string]func() wire.Answer{}
-	a.causes, a.lastActive, a.untrusted = o.Causes, lastActive(o.State), o.Untrusted
+	a.stateDir = o.State
+	a.proxy = o.Proxy
+	a.netDial = o.NetDial
+	a.connected = o.Connected
+	a.binary = o.Binary
+	a.streams.handlers = o.Streams
+	a.streams.answered = map[string]func() wire.Answer{}
+	a.causes = o.Causes
+	a.lastActive = lastActive(o.State)
+	a.untrusted = o.Untrusted
 	if a.log == nil {
 		a.log = slog.New(slog.DiscardHandler)
 	}

@@ -13,7 +13,8 @@ const interruptedText = "interrupted: the agent stopped while this ran, and the 
 // canceled fills in the result of a step of a canceled order that was running when the agent died. It checks the step, but does not
 // repeat it.
 func canceled(ctx context.Context, call caller, s step, begun *journal.Begun, r *wire.StepResult) {
-	took, err := false, error(nil)
+	took := false
+	err := error(nil)
 	if s.Verb == wire.VerbAct {
 		took, err = call.done(ctx, s.Resource, resource.Action{Verb: s.Action, Args: s.Args}, begun.At)
 	} else if s.Verb == wire.VerbApply {
@@ -25,8 +26,10 @@ func canceled(ctx context.Context, call caller, s step, begun *journal.Begun, r 
 	case err == nil && took:
 		r.Changed = true
 	case err == nil && s.Verb == wire.VerbAct:
-		r.Status, r.Error = wire.StatusSkipped, "canceled: it had no effect yet"
+		r.Status = wire.StatusSkipped
+		r.Error = "canceled: it had no effect yet"
 	default:
-		r.Status, r.Error = wire.StatusInterrupted, interruptedText
+		r.Status = wire.StatusInterrupted
+		r.Error = interruptedText
 	}
 }

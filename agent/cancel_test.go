@@ -9,13 +9,15 @@ import (
 
 // cancelOf returns the cancellation of an order: the same order without contents.
 func cancelOf(o wire.Order) wire.Order {
-	o.Cancel, o.Contents = true, nil
+	o.Cancel = true
+	o.Contents = nil
 	return o
 }
 
 // blockActions makes the actions of a collection wait for gate. Each sends its id to entered first.
 func blockActions(c *FakeCollection) (entered chan string, gate chan struct{}) {
-	entered, gate = make(chan string, 100), make(chan struct{})
+	entered = make(chan string, 100)
+	gate = make(chan struct{})
 	c.hook = func(call, id string) error {
 		if call == "act" {
 			entered <- id

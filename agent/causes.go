@@ -38,7 +38,8 @@ func (w *watch) updateTimes(id string, update func(*changeTimes)) {
 // onEvent schedules a check of a resource that may have changed.
 func (w *watch) onEvent(id string) {
 	w.updateTimes(id, func(t *changeTimes) {
-		if t.last = time.Now(); t.first.IsZero() {
+		t.last = time.Now()
+		if t.first.IsZero() {
 			t.first = t.last
 		}
 	})
@@ -49,7 +50,8 @@ func (t *changeTimes) beginCheck() { t.checked = time.Now() }
 
 // reported records that the outcome of the latest check needs no further alert.
 func (t *changeTimes) reported() {
-	t.known, t.first = t.checked, time.Time{}
+	t.known = t.checked
+	t.first = time.Time{}
 	if t.last.After(t.checked) {
 		t.first = t.last
 	}

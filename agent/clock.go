@@ -20,7 +20,8 @@ type clock struct {
 func newClock(last journal.Seen, boot func() (string, time.Duration)) *clock {
 	c := &clock{boot: boot, seen: last}
 	if id, since := boot(); id != last.Boot {
-		c.seen.Boot, c.seen.Since = id, since
+		c.seen.Boot = id
+		c.seen.Since = since
 	}
 	return c
 }

@@ -10,7 +10,8 @@ import (
 
 func TestClockAdvancesAcrossRestart(t *testing.T) {
 	t.Parallel()
-	boot, since := "one", time.Hour
+	boot := "one"
+	since := time.Hour
 	fake := func() (string, time.Duration) { return boot, since }
 	c := newClock(journal.Seen{}, fake)
 	if !c.now().Equal(time.Time{}) {
@@ -28,7 +29,8 @@ func TestClockAdvancesAcrossRestart(t *testing.T) {
 	if got := c.now().Sub(at); got != time.Hour+time.Minute {
 		t.Errorf("after a restart: %v", got)
 	}
-	boot, since = "two", time.Second
+	boot = "two"
+	since = time.Second
 	c = newClock(c.lastSeen(), fake)
 	if got := c.now().Sub(at); got != 0 {
 		t.Errorf("after a boot nothing is known to have passed: %v", got)
@@ -55,8 +57,10 @@ func TestClockGoesBackOnlyWithANewEpoch(t *testing.T) {
 
 func TestBootTime(t *testing.T) {
 	t.Parallel()
-	id, a := sys.BootID(), sys.SinceBoot()
-	_, b := sys.BootID(), sys.SinceBoot()
+	id := sys.BootID()
+	a := sys.SinceBoot()
+	_ = sys.BootID()
+	b := sys.SinceBoot()
 	if id == "" || a <= 0 || b < a {
 		t.Errorf("%q %v %v", id, a, b)
 	}

@@ -45,7 +45,8 @@ func (a *Agent) correctApplication(ctx context.Context, groups []wire.RuleGroup)
 	repairs := a.enforcer.listRepairs(groups)
 	steps := make([]step, len(repairs))
 	for i, r := range repairs {
-		steps[i].Collection, steps[i].Resource = r.collection, r.id
+		steps[i].Collection = r.collection
+		steps[i].Resource = r.id
 	}
 	defer a.causes.Working()()
 	release := a.holdChecks(steps)
@@ -103,7 +104,8 @@ func (a *Agent) correct(ctx context.Context, r repair) (settled bool) {
 	}
 	if r.apply || a.enforcer.restartDue(r) {
 		err := a.findObstacle(ctx, x)
-		if a.enforcer.postpone(r.key(), err); err != nil {
+		a.enforcer.postpone(r.key(), err)
+		if err != nil {
 			return true
 		}
 	}

@@ -108,7 +108,8 @@ func (s *enforcing) takeWork() (work []string) {
 	for _, c := range []*FakeCollection{s.files, s.services} {
 		c.mu.Lock()
 		work = slices.Concat(work, c.applies, c.acts)
-		c.applies, c.acts = nil, nil
+		c.applies = nil
+		c.acts = nil
 		c.mu.Unlock()
 	}
 	return work
@@ -128,7 +129,8 @@ func (s *enforcing) expectAlerts(want ...string) {
 	s.t.Helper()
 	var got []string
 	for ; s.reported < len(s.publisher.alerts()); s.reported++ {
-		a, what := s.publisher.alerts()[s.reported].alert, "drifted"
+		a := s.publisher.alerts()[s.reported].alert
+		what := "drifted"
 		switch {
 		case a.Compliant && a.Correction.Attempts > 0:
 			what = "corrected"
@@ -247,7 +249,8 @@ func TestPauseExpiresWithoutConnectionAcrossRestartAndReboot(t *testing.T) {
 		s.expectWork(2 * time.Minute)
 		s.stop()
 		advanceTime(20 * time.Second)
-		s.bootID, s.booted = "second", time.Now()
+		s.bootID = "second"
+		s.booted = time.Now()
 		s.restart()
 		s.restart()
 		s.expectWork(37 * time.Second)
@@ -269,7 +272,9 @@ func TestReplayedForeignAndForgedPoliciesDoNotEndAPause(t *testing.T) {
 		s.deliver(foreign)
 		s.must(s.agent.Deliver(s.sign(wire.KindPolicy, fakeKey(9), resume)))
 		s.expectWork(time.Minute)
-		resume.Epoch, resume.Index = 2, 1 // after a restore
+		// After a restore.
+		resume.Epoch = 2
+		resume.Index = 1
 		s.deliver(resume)
 		s.expectWork(3*time.Second, "/a=1")
 	})
@@ -283,7 +288,8 @@ func TestCorrectionsAwaitCurrentPolicyAfterStart(t *testing.T) {
 		s.files.set("/a", "2")
 		s.deliver(queued)
 		s.expectWork(10 * time.Second)
-		queued.Connected, queued.Rules = s.heartbeat().Connected, nil
+		queued.Connected = s.heartbeat().Connected
+		queued.Rules = nil
 		s.deliver(queued)
 		s.expectWork(time.Second, "/a=1")
 	})

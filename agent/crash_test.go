@@ -213,7 +213,8 @@ func TestKilledDuringAnAction(t *testing.T) {
 			s.send(o)
 			poll.Until(t, "the kill", func() bool { return journalBroken(s.agent) })
 			s.stop()
-			s.files.hook, s.disk = nil, nil
+			s.files.hook = nil
+			s.disk = nil
 			s.start()
 			out := s.outcome("order-1")
 			next := wire.StatusOK
@@ -252,7 +253,8 @@ func TestKilledBetweenFileAndRestart(t *testing.T) {
 	s.send(s.order(1, apply("files", "/a", "1"), service))
 	poll.Until(t, "the kill", func() bool { return journalBroken(s.agent) })
 	s.stop()
-	s.files.hook, s.disk = nil, nil
+	s.files.hook = nil
+	s.disk = nil
 	s.start()
 	out := s.outcome("order-1")
 	if !out[0].Changed || s.services.actCount("restart nginx") != 1 {
@@ -296,7 +298,8 @@ func TestStopFinishesRunningStep(t *testing.T) {
 	t.Parallel()
 	s := newTestAgent(t)
 	s.start()
-	begun, release := make(chan struct{}), make(chan struct{})
+	begun := make(chan struct{})
+	release := make(chan struct{})
 	s.files.hook = func(call, id string) error {
 		if call == "act" && id == "/x" {
 			close(begun)

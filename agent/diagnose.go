@@ -50,7 +50,8 @@ func Diagnose(ctx context.Context, o DiagnoseOptions) ([]bus.Check, error) {
 		if o.Token.CA != "" {
 			cfg.TLS = (&bus.Pin{Digest: o.Token.CA}).Config()
 		}
-		cfg.Login, d.Permission = tokenLogin(o.Token, o.Now), o.mayEnroll
+		cfg.Login = tokenLogin(o.Token, o.Now)
+		d.Permission = o.mayEnroll
 		d.Unknown = "The token may be deleted, or of another cluster. Get a new one with: muster enroll-token create"
 		if o.Token.IsDiscovery() {
 			d.Unknown = "Discovery may be off, or its name misspelled. Compare the settings with: muster environment discovery"
@@ -68,7 +69,8 @@ func Diagnose(ctx context.Context, o DiagnoseOptions) ([]bus.Check, error) {
 		if cfg.TLS, err = memberTLS(o.State, *id, o.Now); err != nil {
 			return nil, err
 		}
-		cfg.Login, d.Permission = o.login, o.mayWork
+		cfg.Login = o.login
+		d.Permission = o.mayWork
 		d.Unknown = "The host may be deleted, forgotten or enrolled again. Paste the line from muster enroll-token create, " +
 			"or if the host still has a machine, from: " + id.reenrollCommand()
 	}

@@ -125,18 +125,25 @@ func TestDiagnosisNamesTheStageThatFails(t *testing.T) {
 		"HTTPS_PROXY": {func(s *setup) {
 			s.t.Setenv("HTTPS_PROXY", "http://u:s3cret@"+s.proxy)
 			s.t.Setenv("NO_PROXY", "other.invalid")
-			s.URLs[0], s.Proxy = "amqps://bus.invalid", ""
+			s.URLs[0] = "amqps://bus.invalid"
+			s.Proxy = ""
 		}, "", ""},
 		"port without TLS": {func(s *setup) { s.URLs[0] = "amqps://" + s.proxy }, "TLS", "TLS port"},
 		"other cluster":    {func(s *setup) { s.URLs[0] = agenttest.Start(s.t).URL }, "TLS", "cluster that made the token"},
-		"no token":         {func(s *setup) { s.Identity, s.Token.ID = nil, "" }, "TLS", "--token-file"},
-		"clock by years":   {func(s *setup) { s.Now = clockAhead(-20_000 * time.Hour) }, "TLS", "timedatectl"},
-		"clock by hours":   {func(s *setup) { s.Now = clockAhead(450 * time.Minute) }, "login", "the clocks differ by 7h"},
-		"wrong scheme":     {func(s *setup) { s.URLs[0] = strings.Replace(s.o.URL, "amqps", "amqp", 1) }, "login", "5671 with amqps://"},
-		"deleted token":    {func(s *setup) { s.Identity, s.Token.ID = nil, "other" }, "login", "muster enroll-token create"},
-		"deleted agent":    {func(s *setup) { s.policy.unknown.Store(true) }, "login", `muster machine reenroll "web1"`},
-		"no rights":        {func(s *setup) { s.policy.noRights.Store(true) }, "permission", "denies the agent's rights"},
-		"used token":       {func(s *setup) { s.Identity = nil; s.o.RefuseEnrollments("used up") }, "permission", "used up"},
+		"no token": {func(s *setup) {
+			s.Identity = nil
+			s.Token.ID = ""
+		}, "TLS", "--token-file"},
+		"clock by years": {func(s *setup) { s.Now = clockAhead(-20_000 * time.Hour) }, "TLS", "timedatectl"},
+		"clock by hours": {func(s *setup) { s.Now = clockAhead(450 * time.Minute) }, "login", "the clocks differ by 7h"},
+		"wrong scheme":   {func(s *setup) { s.URLs[0] = strings.Replace(s.o.URL, "amqps", "amqp", 1) }, "login", "5671 with amqps://"},
+		"deleted token": {func(s *setup) {
+			s.Identity = nil
+			s.Token.ID = "other"
+		}, "login", "muster enroll-token create"},
+		"deleted agent": {func(s *setup) { s.policy.unknown.Store(true) }, "login", `muster machine reenroll "web1"`},
+		"no rights":     {func(s *setup) { s.policy.noRights.Store(true) }, "permission", "denies the agent's rights"},
+		"used token":    {func(s *setup) { s.Identity = nil; s.o.RefuseEnrollments("used up") }, "permission", "used up"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := &setup{t: t}

@@ -46,7 +46,8 @@ func (d Discovery) Token(stateDir string) (token wire.EnrollToken, trusted bool,
 	if token.Organization == "" || token.Environment == "" || strings.Contains(token.Environment, "/") {
 		return token, false, fmt.Errorf("discover: give ORGANIZATION/ENVIRONMENT, not %q", d.Name)
 	}
-	trust, source := d.Trust, "trust"
+	trust := d.Trust
+	source := "trust"
 	switch trust {
 	case "":
 		return token, false, errors.New("trust is missing: give the fingerprint that muster environment discovery prints, or " + TrustFirstUse)
@@ -106,7 +107,8 @@ func Discover(ctx context.Context, s *State, o EnrollOptions, d Discovery) error
 		if err != nil {
 			return err
 		}
-		if o.Token = token; !trusted {
+		o.Token = token
+		if !trusted {
 			o.Token, err = s.meet(ctx, o, d.Name)
 		}
 		if err == nil {
@@ -116,7 +118,8 @@ func Discover(ctx context.Context, s *State, o EnrollOptions, d Discovery) error
 			return err
 		}
 		if status := s.waitingStatus(d.Name, err); status != last && ctx.Err() == nil {
-			if last = status; errors.Is(err, notYetError("")) {
+			last = status
+			if errors.Is(err, notYetError("")) {
 				o.Log.Info(status)
 			} else {
 				o.Log.Warn(status)
@@ -153,7 +156,9 @@ func (s *State) meet(ctx context.Context, o EnrollOptions, name string) (wire.En
 			errs = append(errs, err)
 			continue
 		}
-		o.Token.CA, o.Token.Key, o.Token.Generation = p.Learned(), other.keys.Signing, other.keys.Generation
+		o.Token.CA = p.Learned()
+		o.Token.Key = other.keys.Signing
+		o.Token.Generation = other.keys.Generation
 		o.Log.Warn("trusting the first cluster that has responded", "trust", o.Token.Trust())
 		return o.Token, atomicfile.Write(filepath.Join(s.Dir, trustFile), []byte(name+"\n"+o.Token.Trust()+"\n"))
 	}

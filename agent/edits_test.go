@@ -131,7 +131,8 @@ func (r *editRig) request(o operation) bool {
 		w.Must(r.agent.Close())
 		r.start()
 	case "install":
-		if r.installed = !r.installed; r.installed {
+		r.installed = !r.installed
+		if r.installed {
 			w.Do(w.Install(w.HostID, r.name))
 		} else {
 			w.Do(func(tx *state.Tx) error {
@@ -143,7 +144,8 @@ func (r *editRig) request(o operation) bool {
 }
 
 func (r *editRig) edit(edits map[string]choice) {
-	w, all := r.w, slots()
+	w := r.w
+	all := slots()
 	if c, ok := edits["tree"]; ok {
 		w.Do(w.PutTree(w.AppID, all["tree"][c.variant].tree...))
 		return
@@ -207,7 +209,8 @@ func (r *editRig) work() {
 		order := wire.Order{ID: o.ID, Sequence: o.Sequence, Expires: time.Now().Add(time.Hour)}
 		var digests []string
 		for _, catalog := range c.Catalogs {
-			order.Catalogs, digests = append(order.Catalogs, wire.Catalog{Digest: catalog.Digest, Steps: catalog.Tasks}), append(digests, catalog.Digest)
+			order.Catalogs = append(order.Catalogs, wire.Catalog{Digest: catalog.Digest, Steps: catalog.Tasks})
+			digests = append(digests, catalog.Digest)
 		}
 		for _, t := range c.Tasks {
 			digests = append(digests, t.Content)

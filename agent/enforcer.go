@@ -133,7 +133,8 @@ func writeJSON(dir, name string, value any) error {
 func (e *enforcer) save() error {
 	boot, since := e.a.clock.boot()
 	e.stored.Seen = journal.Seen{Time: e.a.clock.now(), Boot: boot, Since: since}
-	e.stored.Estimate, e.stored.Saved = journal.Seen{Time: e.estimate.now(), Boot: boot, Since: since}, time.Now()
+	e.stored.Estimate = journal.Seen{Time: e.estimate.now(), Boot: boot, Since: since}
+	e.stored.Saved = time.Now()
 	return e.a.problems.record(correctionsFile, writeJSON(e.a.stateDir, correctionsFile, e.stored))
 }
 
@@ -168,7 +169,8 @@ func (e *enforcer) found(key string, f finding) {
 func (e *enforcer) annotate(alert *wire.Alert) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	key, now := journal.Key(alert.Collection, alert.Resource), e.a.clock.now()
+	key := journal.Key(alert.Collection, alert.Resource)
+	now := e.a.clock.now()
 	limit := e.rules[key].Attempts
 	alert.Enforced = limit > 0
 	if o, waits := e.obstacles[key]; waits && alert.Enforced && !alert.Compliant {
@@ -190,7 +192,8 @@ func (e *enforcer) annotate(alert *wire.Alert) {
 			alert.Correction.Attempts = was.Count
 		}
 		if is.CalmSince.IsZero() {
-			is.CalmSince, is.Error = now, ""
+			is.CalmSince = now
+			is.Error = ""
 		}
 	} else {
 		is.CalmSince = time.Time{}
@@ -266,7 +269,8 @@ func (r repair) key() string { return journal.Key(r.collection, r.id) }
 func (e *enforcer) listRepairs(groups []wire.RuleGroup) []repair {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	repairs, byKey := e.due(groups), map[string]*repair{}
+	repairs := e.due(groups)
+	byKey := map[string]*repair{}
 	for i := range repairs {
 		if repairs[i].action == "" {
 			byKey[repairs[i].key()] = &repairs[i]
@@ -280,7 +284,8 @@ func (e *enforcer) listRepairs(groups []wire.RuleGroup) []repair {
 				if r == nil || g.Action != "" {
 					continue
 				}
-				if r.risky = cmp.Or(r.risky, g.Risky); r.apply && g.Restarts {
+				r.risky = cmp.Or(r.risky, g.Risky)
+				if r.apply && g.Restarts {
 					r.restarts = append(r.restarts, services...)
 				}
 				if r.apply {
@@ -304,7 +309,8 @@ func servicesOf(application []wire.RuleGroup) (services []string) {
 // due returns the repairs of an application without their restarts. What follows a resource in a transitional state waits for it, unless
 // that is a service.
 func (e *enforcer) due(groups []wire.RuleGroup) (out []repair) {
-	restarts, notified := false, map[string]bool{}
+	restarts := false
+	notified := map[string]bool{}
 	for _, g := range groups {
 		isService := g.Collection == servicesCollection
 		for _, id := range g.Resources {
@@ -356,7 +362,8 @@ func (e *enforcer) begin(r repair) (end func(changed bool, err error)) {
 	if e.paused() || !e.mayAttempt(r) {
 		return nil
 	}
-	key, trial := r.key(), ""
+	key := r.key()
+	trial := ""
 	if r.trial != nil {
 		trial = r.trial.ID
 	}
@@ -378,7 +385,8 @@ func (e *enforcer) begin(r repair) (end func(changed bool, err error)) {
 	}
 	if e.save() != nil {
 		cancelRestarts()
-		e.stored.Attempts[key], e.notBefore = was, time.Now().Add(writeRetryMax)
+		e.stored.Attempts[key] = was
+		e.notBefore = time.Now().Add(writeRetryMax)
 		return nil
 	}
 	return func(changed bool, err error) {

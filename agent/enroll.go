@@ -84,7 +84,8 @@ func (s *State) enrollConfig(o EnrollOptions, pinned *bus.Pin) bus.Config {
 // tokenLogin returns the bus.Config.Login of a machine that is not enrolled.
 func tokenLogin(token wire.EnrollToken, now func() time.Time) func(context.Context) (string, string, error) {
 	return func(context.Context) (string, string, error) {
-		user, at := bus.EnrollUser(token.ID), now()
+		user := bus.EnrollUser(token.ID)
+		at := now()
 		statement, err := wire.SignLogin(user, uint64(max(0, at.UnixNano())), at, token.PrivateKey())
 		return user, statement, err
 	}

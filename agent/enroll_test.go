@@ -96,12 +96,16 @@ func TestEnrollRejectsBusWithoutPinnedCA(t *testing.T) {
 
 func TestEnrollmentAnswersAreVerified(t *testing.T) {
 	t.Parallel()
-	org, other := fakeKey(1), fakeKey(3)
+	org := fakeKey(1)
+	other := fakeKey(3)
 	token := wire.EnrollToken{ID: "t1", Seed: make([]byte, ed25519.SeedSize), Key: org.Public().(ed25519.PublicKey)}
 	s := openState(t, t.TempDir())
 	ours := agenttest.KeysFor(org, s.Key.Public().(ed25519.PublicKey), s.sealing.public())
-	theirs, elsewhere, bare := agenttest.KeysFor(other, ours.AgentKey, ours.AgentSealingKey), ours, ours
-	elsewhere.AgentKey, bare.Succession = other.Public().(ed25519.PublicKey), nil
+	theirs := agenttest.KeysFor(other, ours.AgentKey, ours.AgentSealingKey)
+	elsewhere := ours
+	bare := ours
+	elsewhere.AgentKey = other.Public().(ed25519.PublicKey)
+	bare.Succession = nil
 	seal := func(kind wire.Kind, keys wire.Orchestrator) []byte {
 		data, err := keys.Seal(kind, struct{}{})
 		if err != nil {
@@ -141,7 +145,8 @@ func TestOpenState(t *testing.T) {
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if s = openState(t, dir); s.AgentID() != id {
+	s = openState(t, dir)
+	if s.AgentID() != id {
 		t.Error("the keys changed between two starts")
 	}
 	_ = s.Close()

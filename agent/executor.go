@@ -112,7 +112,8 @@ func (a *Agent) execute(ctx context.Context, p journal.Progress, holding func())
 			}
 			release(i, r.Changed || r.Status == wire.StatusError)
 		}
-		if s := ex.steps[i]; r.Changed || r.Status == wire.StatusError {
+		s := ex.steps[i]
+		if r.Changed || r.Status == wire.StatusError {
 			log.Info("a step ended", "step", i, "collection", s.Collection, "resource", s.Resource, "status", r.Status, "changed", r.Changed)
 		}
 	}
@@ -126,7 +127,8 @@ func (a *Agent) execute(ctx context.Context, p journal.Progress, holding func())
 
 // load waits until all catalogs and contents of the order are there. It returns without steps if the order is canceled or closed before.
 func (ex *execution) load(ctx context.Context, holding func()) error {
-	a, wait := ex.a, resendMin
+	a := ex.a
+	wait := resendMin
 	for {
 		changed := a.contents.changed()
 		steps, missing, err := a.loadSteps(ex.order.Catalogs)
@@ -139,7 +141,8 @@ func (ex *execution) load(ctx context.Context, holding func()) error {
 			ex.addCommands()
 			return nil
 		}
-		if ex.closed = a.contents.closedFor(ex.order.ID); ex.closed != "" || a.journal.Canceled(ex.order.ID) {
+		ex.closed = a.contents.closedFor(ex.order.ID)
+		if ex.closed != "" || a.journal.Canceled(ex.order.ID) {
 			return nil
 		}
 		holding() // nothing of the order has begun
@@ -164,7 +167,8 @@ func (a *Agent) loadSteps(catalogs []wire.Catalog) (steps []step, missing []wire
 	for _, c := range catalogs {
 		names = append(names, c.Digest)
 	}
-	if missing = a.contents.missing(names); len(missing) > 0 {
+	missing = a.contents.missing(names)
+	if len(missing) > 0 {
 		return nil, missing, nil
 	}
 	if steps, err = a.readCatalogs(catalogs); err != nil {
@@ -277,18 +281,21 @@ func (ex *execution) result() wire.Result {
 	ex.mu.Lock()
 	defer ex.mu.Unlock()
 	r := wire.Result{Agent: ex.a.identity.Agent, Order: ex.order.ID, At: time.Now().UTC()}
-	outcomes, size := make([]byte, len(ex.results)), 0
+	outcomes := make([]byte, len(ex.results))
+	size := 0
 	for i, s := range ex.results {
 		outcomes[i] = byte(wire.OutcomeOf(s))
 		if s.Error == "" && len(s.Output) == 0 || s.Status == wire.StatusSkipped {
 			continue
 		}
-		if size += len(s.Output); size > maxDetails {
+		size += len(s.Output)
+		if size > maxDetails {
 			s.Output = nil
 		}
 		r.Details = append(r.Details, s)
 	}
-	r.Outcomes, r.Times = string(outcomes), ex.times
+	r.Outcomes = string(outcomes)
+	r.Times = ex.times
 	return r
 }
 
@@ -301,7 +308,8 @@ func (ex *execution) reportProgress(ctx context.Context) (stop func()) {
 			if r := ex.result(); len(r.Outcomes) > reported {
 				reported = len(r.Outcomes)
 				if final := ex.finalSteps(); final < reported {
-					r.Outcomes, r.Times = r.Outcomes[:final], nil
+					r.Outcomes = r.Outcomes[:final]
+					r.Times = nil
 					r.Details = slices.DeleteFunc(r.Details, func(d wire.StepResult) bool { return d.Step >= final })
 				}
 				ex.a.outbox.setProgress(&r)
@@ -380,11 +388,14 @@ func (ex *execution) skip(begun *journal.Begun, r *wire.StepResult) bool {
 	canceled := ex.a.journal.Canceled(ex.order.ID)
 	switch {
 	case canceled && begun == nil:
-		r.Status, r.Error = wire.StatusSkipped, "canceled: it had not started"
+		r.Status = wire.StatusSkipped
+		r.Error = "canceled: it had not started"
 	case canceled && ex.steps == nil:
-		r.Status, r.Error = wire.StatusInterrupted, interruptedText
+		r.Status = wire.StatusInterrupted
+		r.Error = interruptedText
 	case ex.failed:
-		r.Status, r.Error = wire.StatusSkipped, "skipped: an earlier step failed"
+		r.Status = wire.StatusSkipped
+		r.Error = "skipped: an earlier step failed"
 	case ex.closed != "":
 		fail(r, errors.New(ex.closed))
 	case ex.expired:
@@ -439,7 +450,8 @@ func (ex *execution) restartDebt(s step, status wire.Status) *journal.RestartDeb
 		return nil
 	}
 	key := journal.Key(s.Collection, s.Resource)
-	ok, due := status == wire.StatusOK, ex.a.journal.RestartDue(key)
+	ok := status == wire.StatusOK
+	due := ex.a.journal.RestartDue(key)
 	if ok && due || !ok && !due && ex.dependencyChanged(s) {
 		return &journal.RestartDebt{Key: key, Due: !due}
 	}
@@ -481,7 +493,8 @@ func (a *Agent) updateWatch(ctx context.Context, s step, status wire.Status) err
 
 // fail sets the result to err.
 func fail(r *wire.StepResult, err error) {
-	r.Status, r.Error = wire.StatusError, err.Error()
+	r.Status = wire.StatusError
+	r.Error = err.Error()
 	var exit *resource.ExitError
 	if errors.As(err, &exit) && exit.Stderr == "" {
 		r.Error = fmt.Sprintf("ended with status %d", exit.Code)

@@ -113,7 +113,8 @@ func TestServiceRestartsWhenFileChanged(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := newTestAgent(t)
 			s.services.running["nginx"] = w.running
-			s.files.values["/a"], s.files.values["/b"] = "1", "1"
+			s.files.values["/a"] = "1"
+			s.files.values["/b"] = "1"
 			if w.changes {
 				s.files.values["/b"] = "0"
 			}
@@ -165,9 +166,15 @@ func TestInvalidMessagesAreDropped(t *testing.T) {
 	s.outcome("order-5")
 	before := len(s.files.applies)
 	good := func(n int) wire.Order { return s.order(n, apply("files", "/a", "bad"), act("files", "/a", "run")) }
-	foreign, expired, old, replayed, empty, strange := good(6), good(7), good(4), good(5), good(9), good(10)
+	foreign := good(6)
+	expired := good(7)
+	old := good(4)
+	replayed := good(5)
+	empty := good(9)
+	strange := good(10)
 	foreign.Agent = strings.Repeat("0", 32)
-	expired.Issued, expired.Expires = time.Now().Add(-2*time.Hour), time.Now().Add(-time.Hour)
+	expired.Issued = time.Now().Add(-2 * time.Hour)
+	expired.Expires = time.Now().Add(-time.Hour)
 	replayed.ID = "order-5-again"
 	empty.Catalogs = nil
 	strange.Catalogs = []wire.Catalog{{Digest: "../journal", Steps: 1}}
@@ -223,7 +230,9 @@ func TestExpiryUsesOrganizationClock(t *testing.T) {
 	s.stop()
 	s.start()
 	late := s.order(3, apply("files", "/c", "1"))
-	late.Epoch, late.Issued, late.Expires = 2, past.Issued, past.Expires
+	late.Epoch = 2
+	late.Issued = past.Issued
+	late.Expires = past.Expires
 	s.send(late)
 	end := s.order(4, apply("files", "/d", "1"))
 	end.Epoch = 2
@@ -240,7 +249,8 @@ func TestRepeatedOrderResendsResult(t *testing.T) {
 	s.start()
 	o := s.order(1, apply("files", "/a", "1"), act("files", "/x", "run"))
 	s.send(o)
-	out, sequence := s.outcome("order-1"), s.sequence("order-1")
+	out := s.outcome("order-1")
+	sequence := s.sequence("order-1")
 	s.receipt(sequence)
 	poll.Until(t, "the receipt", func() bool { return len(s.agent.journal.Outstanding()) == 0 })
 	n := len(s.publisher.results())
@@ -269,7 +279,8 @@ func TestMissingContentsAreRequested(t *testing.T) {
 	s.send(o)
 	answer := func(c wire.Contents) {
 		t.Helper()
-		c.Agent, c.Order = s.id.Agent, o.ID
+		c.Agent = s.id.Agent
+		c.Order = o.ID
 		if err := s.agent.Deliver(s.sign(wire.KindContents, s.org, c)); err != nil {
 			t.Fatal(err)
 		}
@@ -287,8 +298,11 @@ func TestMissingContentsAreRequested(t *testing.T) {
 	answer(wire.Contents{Contents: []wire.Content{forged}})
 	answer(wire.Contents{Contents: []wire.Content{catalog}})
 	requested(wire.Missing{Digest: file.Digest})
-	first, second := file, file
-	first.Data, second.Data, second.Offset = file.Data[:2000], file.Data[2000:], 2000
+	first := file
+	second := file
+	first.Data = file.Data[:2000]
+	second.Data = file.Data[2000:]
+	second.Offset = 2000
 	answer(wire.Contents{Contents: []wire.Content{first}})
 	requested(wire.Missing{Digest: file.Digest, Offset: 2000})
 	if n := len(s.files.applies); n != 0 {

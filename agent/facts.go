@@ -22,7 +22,8 @@ func Facts(root string) map[string]string {
 		f["kernel"] = strings.TrimSpace(string(data))
 	}
 	if release := osrelease.Read(root); release["ID"] != "" {
-		f["os"], f["osVersion"] = release["ID"], release["VERSION_ID"]
+		f["os"] = release["ID"]
+		f["osVersion"] = release["VERSION_ID"]
 	}
 	if id, err := readMachineID(root + "/etc/machine-id"); err == nil && id != "" {
 		f["machineId"] = fmt.Sprintf("%.16x", sha256.Sum256([]byte("muster "+id))) // machine-id(5) asks not to expose the id itself

@@ -174,7 +174,8 @@ func (c *FakeCollection) Watch(ctx context.Context, ids []string, changed func(i
 		c.mu.Unlock()
 		return err
 	}
-	c.changed, c.watching = changed, ids
+	c.changed = changed
+	c.watching = ids
 	c.mu.Unlock()
 	<-ctx.Done()
 	return ctx.Err()
@@ -184,7 +185,8 @@ func (c *FakeCollection) Watch(ctx context.Context, ids []string, changed func(i
 func (c *FakeCollection) set(id, value string) {
 	c.mu.Lock()
 	c.values[id] = value
-	changed, watched := c.changed, slices.Contains(c.watching, id)
+	changed := c.changed
+	watched := slices.Contains(c.watching, id)
 	c.mu.Unlock()
 	if changed != nil && watched {
 		changed(id)
@@ -347,7 +349,8 @@ type testAgent struct {
 func newTestAgent(t *testing.T) *testAgent {
 	t.Helper()
 	s := &testAgent{t: t, dir: t.TempDir(), files: newFake("files"), services: newFake("services")}
-	s.org, s.key = fakeKey(1), fakeKey(2)
+	s.org = fakeKey(1)
+	s.key = fakeKey(2)
 	s.id = Identity{
 		Agent: wire.AgentID(s.key.Public().(ed25519.PublicKey)), Organization: "o", Environment: "e", Host: "h",
 		Keys: agenttest.OrganizationKeys(s.org),
@@ -408,7 +411,8 @@ func (s *testAgent) order(n int, steps ...wire.Step) wire.Order {
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	now, c := time.Now(), wire.WholeContent(data)
+	now := time.Now()
+	c := wire.WholeContent(data)
 	return wire.Order{
 		ID: fmt.Sprintf("order-%d", n), Agent: s.id.Agent, Epoch: 1, Term: 1, Sequence: uint64(n), Issued: now, Expires: now.Add(time.Hour), ChangeNum: n,
 		Catalogs: []wire.Catalog{{Digest: c.Digest, Steps: len(steps)}}, Contents: []wire.Content{c},

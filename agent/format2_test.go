@@ -55,7 +55,8 @@ func TestAbsentFilesAndDirectoriesGoAndComeBack(t *testing.T) {
 			"directories": [{"name": "d", "each": "${dirs}", "path": "${item}", "ensure": "absent"}]`)
 		r.expectFacts("!/old/", "!/no/")
 		r.set("dirs", `["/old", "/old/in", "/var"]`)
-		if r.expectFacts("/var/x"); !strings.Contains(r.log.String(), "it is not empty") {
+		r.expectFacts("/var/x")
+		if !strings.Contains(r.log.String(), "it is not empty") {
 			t.Errorf("a directory with content is not refused:\n%s", &r.log)
 		}
 		r.uninstallTemplate(false)

@@ -178,7 +178,8 @@ func (k *keyring) replaceKeys() error {
 	if err := next.write(k.dir); err != nil {
 		return err
 	}
-	k.signing, k.key = next, key
+	k.signing = next
+	k.key = key
 	if k.sealing.Previous == nil { // otherwise the current one is new
 		k.use(k.sealing.next(k.sealing.Serial + 1))
 	}
@@ -202,7 +203,8 @@ func (k *keyring) confirm(recorded wire.SealingKey) {
 
 // use replaces the sealing keys. The caller holds the lock.
 func (k *keyring) use(keys sealingKeys) {
-	k.sealing, k.private = keys, keys.private()
+	k.sealing = keys
+	k.private = keys.private()
 	if err := keys.write(k.dir); err != nil {
 		k.log.Warn("the sealing key is not stored", "error", err)
 	}

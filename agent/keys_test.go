@@ -48,7 +48,8 @@ func TestSealingKeyIsReplacedAfter30DaysAndKeptUntilConfirmed(t *testing.T) {
 			t.Fatalf("before the confirmation both keys must work: %+v", now)
 		}
 		k.confirm(second)
-		if k = s.reopenKeyring(); s.opens(k, first) || !s.opens(k, second) {
+		k = s.reopenKeyring()
+		if s.opens(k, first) || !s.opens(k, second) {
 			t.Error("after the confirmation only the new key must work")
 		}
 	})
@@ -69,13 +70,15 @@ func TestLostSealingKeyIsReplacedAboveTheRecordedSerial(t *testing.T) {
 func TestSigningKeyIsReplacedOnceAndOnlyIfItIsStored(t *testing.T) {
 	t.Parallel()
 	s := newTestAgent(t)
-	k, first := s.reopenKeyring(), s.key.Public().(ed25519.PublicKey)
+	k := s.reopenKeyring()
+	first := s.key.Public().(ed25519.PublicKey)
 	request := wire.KeyAnswer{SealingKey: k.status().Sealing, Replace: first}
 	obstacle := filepath.Join(s.dir, keysFile)
 	if err := os.MkdirAll(filepath.Join(obstacle, "full"), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if k.follow(request); !k.current().Key.Equal(s.key) {
+	k.follow(request)
+	if !k.current().Key.Equal(s.key) {
 		t.Fatal("the agent uses a key that it would lose in a crash")
 	}
 	if err := os.RemoveAll(obstacle); err != nil {
@@ -84,7 +87,8 @@ func TestSigningKeyIsReplacedOnceAndOnlyIfItIsStored(t *testing.T) {
 	k.follow(request)
 	second := k.current().Key
 	k = s.reopenKeyring()
-	if k.follow(request); second.Equal(s.key) || !k.current().Key.Equal(second) {
+	k.follow(request)
+	if second.Equal(s.key) || !k.current().Key.Equal(second) {
 		t.Error("after a restart and a replayed request, the agent must have the second key")
 	}
 	if now := k.status(); !now.Unconfirmed || now.Sealing.Serial != request.Serial+1 {

@@ -52,7 +52,8 @@ func OpenLocal(o LocalOptions) (*Local, error) {
 	if err != nil {
 		return nil, err
 	}
-	a.local, a.risky.Standalone = true, true
+	a.local = true
+	a.risky.Standalone = true
 	return &Local{a: a, dir: o.Dir, managed: sync.OnceValues(func() (map[string]string, error) { return listWatched(o.Enrolled) })}, nil
 }
 
@@ -122,7 +123,8 @@ func WantOf(s wire.Step) json.RawMessage {
 func (l *Local) Begin(steps []wire.Step) {
 	l.ex = &execution{a: l.a, steps: make([]step, len(steps))}
 	for i, s := range steps {
-		s.Want, s.Content = WantOf(s), ""
+		s.Want = WantOf(s)
+		s.Content = ""
 		l.ex.steps[i] = step{Step: s, num: i}
 	}
 	l.ex.addCommands()

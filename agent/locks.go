@@ -32,7 +32,8 @@ func (l *locks) lock(ctx context.Context, key string) (unlock func(), err error)
 	leave := func() {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		if k.users--; k.users == 0 {
+		k.users--
+		if k.users == 0 {
 			delete(l.held, key)
 		}
 	}

@@ -53,12 +53,15 @@ func TestRestartThatAFailedChangeOwesIsMadeByTheNextApply(t *testing.T) {
 	s := newTestAgent(t)
 	s.services.running["s"] = true
 	s.start()
-	broken, service := apply("files", "/b", "1"), apply("services", "s", "")
-	broken.Fail, service.Restart = "broken", []int{0}
+	broken := apply("files", "/b", "1")
+	service := apply("services", "s", "")
+	broken.Fail = "broken"
+	service.Restart = []int{0}
 	s.send(s.order(1, apply("files", "/a", "1"), broken, service))
 	s.send(s.order(2, apply("services", "s", "")))
 	s.send(s.order(3, apply("services", "s", "")))
-	if s.outcome("order-3"); s.services.actCount("restart s") != 1 {
+	s.outcome("order-3")
+	if s.services.actCount("restart s") != 1 {
 		t.Errorf("the service was restarted %d times, want once", s.services.actCount("restart s"))
 	}
 }

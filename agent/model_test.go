@@ -56,7 +56,8 @@ func archiveVariant(dir, version string) variant {
 	v := variant{entries: entryOf("archives", "shop", attributes), adds: []string{dir + "/run: " + version}, broken: `, "strip": 0` + failing}
 	if dir != "/opt/shop" {
 		link := linkVariant("/opt/shop", path.Base(dir))
-		v.entries, v.adds = v.entries+","+link.entries, append(v.adds, link.adds...)
+		v.entries = v.entries + "," + link.entries
+		v.adds = append(v.adds, link.adds...)
 	}
 	return v
 }
@@ -135,7 +136,8 @@ func (o operation) String() string {
 }
 
 func randomOperations(seed uint64) (ops []operation) {
-	r, all := rand.New(rand.NewPCG(seed, 0)), slots()
+	r := rand.New(rand.NewPCG(seed, 0))
+	all := slots()
 	names := slices.Sorted(maps.Keys(all))
 	r.Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] })
 	names = append(names[:3], "failure") // few, so that the edits meet
@@ -143,12 +145,16 @@ func randomOperations(seed uint64) (ops []operation) {
 	for range 24 {
 		o := operation{kind: "edit", edits: map[string]choice{}, queued: queues && r.IntN(3) == 0}
 		if n := r.IntN(24); n < 8 {
-			o.kind, o.edits = []string{"setting", "risky", "retry", "dismiss", "reapply", "install", "rename", "restart"}[n], nil
+			o.kind = []string{"setting", "risky", "retry", "dismiss", "reapply", "install", "rename", "restart"}[n]
+			o.edits = nil
 		}
 		for o.kind == "edit" && (len(o.edits) == 0 || r.IntN(3) == 0) {
 			slot := names[r.IntN(len(names))]
-			alone, c := slot == "tree" || slot == "file", choice{variant: r.IntN(len(all[slot]))} // they have requests of their own
-			if c.broken = all[slot][c.variant].broken != "" && r.IntN(4) == 0; !alone || len(o.edits) == 0 {
+			// They have requests of their own.
+			alone := slot == "tree" || slot == "file"
+			c := choice{variant: r.IntN(len(all[slot]))}
+			c.broken = all[slot][c.variant].broken != "" && r.IntN(4) == 0
+			if !alone || len(o.edits) == 0 {
 				o.edits[slot] = c
 			}
 			if alone {
@@ -180,7 +186,8 @@ func (m *editModel) expand(facts []string) []string {
 
 // described returns the facts of a machine that has its description, and whether it can get it.
 func (m *editModel) described() (facts map[string]bool, possible bool) {
-	facts, possible = maps.Clone(m.original), true
+	facts = maps.Clone(m.original)
+	possible = true
 	for slot, variants := range slots() {
 		if !m.installed {
 			break
@@ -193,7 +200,8 @@ func (m *editModel) described() (facts map[string]bool, possible bool) {
 		}
 		for _, fact := range m.expand(v.adds) {
 			name, _, isLine := strings.Cut(fact, ": ")
-			if facts[fact] = true; isLine {
+			facts[fact] = true
+			if isLine {
 				facts[name] = true
 			}
 			name, _, _ = strings.Cut(name, " -> ")
@@ -237,11 +245,13 @@ func (m *editModel) step(o operation) error {
 		return nil
 	}
 	m.work()
-	facts, status := m.facts(), m.status()
+	facts := m.facts()
+	status := m.status()
 	if m.revoked && facts[foundKey] && !m.returns {
 		return fmt.Errorf("a revoked key is authorized again")
 	}
-	m.revoked, m.returns = !facts[foundKey], false
+	m.revoked = !facts[foundKey]
+	m.returns = false
 	for slot, variants := range slots() {
 		works := m.works(slot, facts)
 		if m.served[slot] && !works {
@@ -295,7 +305,8 @@ func shrink(t *testing.T, ops []operation) []operation {
 		}
 		for _, slot := range slices.Sorted(maps.Keys(o.edits)) {
 			fewer := operation{o.kind, maps.Clone(o.edits), o.queued}
-			if delete(fewer.edits, slot); len(fewer.edits) > 0 {
+			delete(fewer.edits, slot)
+			if len(fewer.edits) > 0 {
 				simpler = append(simpler, slices.Concat(ops[:i], []operation{fewer}, ops[i+1:]))
 			}
 		}
@@ -321,7 +332,8 @@ func shrinkAgain(t *testing.T, ops []operation, at int) []operation {
 // MUSTER_EDIT_SEEDS=FIRST-LAST tries other seeds.
 func TestRandomEditsKeepWhatTheyReplaceAndLeaveNothingBehind(t *testing.T) {
 	t.Parallel()
-	first, last := uint64(1), uint64(12)
+	first := uint64(1)
+	last := uint64(12)
 	if seeds := os.Getenv("MUSTER_EDIT_SEEDS"); seeds != "" {
 		if _, err := fmt.Sscanf(seeds, "%d-%d", &first, &last); err != nil {
 			t.Fatalf("MUSTER_EDIT_SEEDS must be FIRST-LAST: %v", err)

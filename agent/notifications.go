@@ -30,7 +30,8 @@ func (a *Agent) isNotified(key string) bool {
 
 // settleNotification returns how the outcome of an action changes its notification, or nil.
 func (a *Agent) settleNotification(s step, status wire.Status) *journal.RestartDebt {
-	ok, due := status == wire.StatusOK, a.journal.RestartDue(s.Handles)
+	ok := status == wire.StatusOK
+	due := a.journal.RestartDue(s.Handles)
 	if ok && a.enforcer.owes(s.Handles) {
 		a.enforcer.restarted(s.Handles, false)
 	}
@@ -49,7 +50,8 @@ func (ex *execution) addCommands() {
 		case s.Verb == wire.VerbApply:
 			applied[s.Resource] = s.Want
 		case s.Verb == wire.VerbAct:
-			if s.Args = applied[s.Resource]; s.Args == nil {
+			s.Args = applied[s.Resource]
+			if s.Args == nil {
 				s.Args = ex.a.store.want(s.Collection, s.Resource)
 			}
 		}
@@ -76,7 +78,8 @@ func (a *Agent) react(ctx context.Context, r repair) {
 	}
 	if x, watched := a.store.get(r.subject().collection, r.id); watched {
 		err := a.checkMounts(ctx, x, nil)
-		if a.enforcer.postpone(r.key(), err); err != nil {
+		a.enforcer.postpone(r.key(), err)
+		if err != nil {
 			return
 		}
 	}

@@ -18,7 +18,8 @@ func notifying(s wire.Step) wire.Step {
 
 func reloadIfNotified() wire.Step {
 	s := act("services", "s", "reload")
-	s.Handles, s.IfNotified = "n", true
+	s.Handles = "n"
+	s.IfNotified = true
 	return s
 }
 
@@ -41,7 +42,8 @@ func TestAgentKilledBetweenFileAndHandlerReloadsOnce(t *testing.T) {
 		poll.Until(t, "the kill", func() bool { return journalBroken(s.agent) })
 		s.stop()
 		before := s.services.actCount("reload s")
-		s.files.hook, s.disk = nil, nil
+		s.files.hook = nil
+		s.disk = nil
 		s.start()
 		first := s.outcome("order-1")
 		s.send(s.order(2, notifying(apply("files", "/a", "1")), reloadIfNotified()))
@@ -55,7 +57,9 @@ func TestAgentKilledBetweenFileAndHandlerReloadsOnce(t *testing.T) {
 // withReload makes corrections of /a and /b notify a reload, and restart nothing.
 func withReload(r *wire.Rules) {
 	groups := r.Applications[0]
-	groups[0].Notifies, groups[1].Notifies, groups[1].Restarts = []string{"n"}, []string{"n"}, false
+	groups[0].Notifies = []string{"n"}
+	groups[1].Notifies = []string{"n"}
+	groups[1].Restarts = false
 	r.Applications[0] = append(groups, wire.RuleGroup{Collection: "services", Resources: []string{"s"}, Action: "try-reload", Handles: "n"})
 }
 

@@ -53,7 +53,8 @@ func (e *enforcer) postpone(key string, reason error) {
 	if !known {
 		o.since = time.Now()
 	}
-	o.reason, o.until = reason.Error(), time.Now().Add(min(max(time.Since(o.since)/4, time.Second), obstaclePollMax))
+	o.reason = reason.Error()
+	o.until = time.Now().Add(min(max(time.Since(o.since)/4, time.Second), obstaclePollMax))
 	e.obstacles[key] = o
 }
 

@@ -101,8 +101,10 @@ func (o *outbox) fetch(f wire.Fetch) {
 func (o *outbox) takeNotices() (*wire.Result, *wire.Fetch) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	r, f := o.progress, o.request
-	o.progress, o.request = nil, nil
+	r := o.progress
+	f := o.request
+	o.progress = nil
+	o.request = nil
 	return r, f
 }
 
@@ -239,7 +241,8 @@ func (a *Agent) sendPending(ctx context.Context, l publisher) error {
 // sendSyncState sends which orders the agent has accepted and finished.
 func (a *Agent) sendSyncState(ctx context.Context, l publisher, r wire.SyncRequest) error {
 	s := a.journal.SyncState(r.Above)
-	s.Agent, s.Epoch = a.identity.Agent, r.Epoch
+	s.Agent = a.identity.Agent
+	s.Epoch = r.Epoch
 	return a.send(ctx, l, wire.KindSyncState, s)
 }
 

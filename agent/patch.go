@@ -39,7 +39,8 @@ const shutdownGrace = 10 * time.Second
 func isPatchStep(s wire.Step) bool { return patch.IsVerb(string(s.Verb)) }
 
 func (a *Agent) setPatcher(p Patcher) {
-	if a.patcher = p; p == nil {
+	a.patcher = p
+	if p == nil {
 		return
 	}
 	p.SetDeclared(a.declaredPackages)
@@ -83,7 +84,8 @@ func (ex *execution) patchOutcome(ctx context.Context, s step, begun *journal.Be
 		restarted, err = ex.a.patcher.RestartStale(ctx)
 		return err
 	})
-	if r.Changed = len(restarted) > 0; r.Changed {
+	r.Changed = len(restarted) > 0
+	if r.Changed {
 		r.Output = asJSON(resource.Output{Stdout: "restarted " + strings.Join(restarted, ", ")}, r)
 	}
 	if err != nil {
@@ -123,11 +125,13 @@ func (ex *execution) installUpdates(ctx context.Context, s step, begun *journal.
 	text := patch.Format(slices.DeleteFunc(slices.Clone(done), planned)) + patch.Format(slices.DeleteFunc(done, func(u patch.Upgrade) bool { return !planned(u) }))
 	if reasons := ex.a.patcher.RebootReasons(); len(reasons) > 0 {
 		pending := patch.RebootPending + strings.Join(reasons, "; ")
-		if text += pending + "\n"; err != nil {
+		text += pending + "\n"
+		if err != nil {
 			err = fmt.Errorf("%w; the machine was not rebooted, and %s", err, pending)
 		}
 	}
-	if r.Output = asJSON(resource.Output{Stdout: text}, r); err != nil {
+	r.Output = asJSON(resource.Output{Stdout: text}, r)
+	if err != nil {
 		fail(r, err)
 	}
 	return nil
@@ -162,7 +166,8 @@ func (ex *execution) reboot(ctx context.Context, s step, begun *journal.Begun, r
 	case begun != nil:
 		err = json.Unmarshal(begun.Note, &note)
 	default:
-		if note.Why = strings.Join(a.patcher.RebootReasons(), "; "); args.IfNeeded && note.Why == "" {
+		note.Why = strings.Join(a.patcher.RebootReasons(), "; ")
+		if args.IfNeeded && note.Why == "" {
 			r.Output = asJSON(resource.Output{Stdout: "no reboot is needed"}, r)
 			return nil
 		}
@@ -174,10 +179,12 @@ func (ex *execution) reboot(ctx context.Context, s step, begun *journal.Begun, r
 	case err != nil:
 		fail(r, fmt.Errorf("the machine was not rebooted: %w", err))
 	case boot != note.Boot:
-		if a.patcher.WaitForBoot(ctx); ctx.Err() != nil {
+		a.patcher.WaitForBoot(ctx)
+		if ctx.Err() != nil {
 			return errStopping
 		}
-		r.Changed, r.Output = true, asJSON(resource.Output{Stdout: strings.TrimSuffix("rebooted: "+note.Why, ": ")}, r)
+		r.Output = asJSON(resource.Output{Stdout: strings.TrimSuffix("rebooted: "+note.Why, ": ")}, r)
+		r.Changed = true
 	case !sleep(ctx, note.Uptime+args.Timeout()-uptime):
 		return errStopping
 	default:
@@ -192,7 +199,8 @@ func (ex *execution) requestReboot(ctx context.Context, s step, note *rebootNote
 	if s.num > 0 && !sleep(ctx, 2*progressInterval) { // the earlier steps are reported, in case the machine stays down
 		return errStopping
 	}
-	if note.Boot, note.Uptime = a.clock.boot(); note.Boot == "" {
+	note.Boot, note.Uptime = a.clock.boot()
+	if note.Boot == "" {
 		return errors.New("its kernel has no boot id, so the agent could not detect its return")
 	}
 	if err := ex.begin(ctx, s, note); err != nil {

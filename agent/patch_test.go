@@ -43,8 +43,11 @@ func patchStep(verb wire.Verb, args string) wire.Step {
 func withFakePatcher(t *testing.T, f func(s *testAgent, p *FakePatcher)) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s, p, began := newTestAgent(t), &FakePatcher{}, time.Now()
-		s.patcher, s.access.Allow = p, allow.List{allow.Patch}
+		s := newTestAgent(t)
+		p := &FakePatcher{}
+		began := time.Now()
+		s.patcher = p
+		s.access.Allow = allow.List{allow.Patch}
 		s.boot = func() (string, time.Duration) { return string('a' + p.boots.Load()), time.Since(began) }
 		s.start()
 		f(s, p)
@@ -64,7 +67,8 @@ func TestFakeRebootEndsOnlyInAnotherBootAndIsNotRepeated(t *testing.T) {
 		s.stop()
 		s.start()
 		s.send(o)
-		if pass(time.Minute); s.agent.Counts().Orders != 1 {
+		pass(time.Minute)
+		if s.agent.Counts().Orders != 1 {
 			s.t.Fatal("a restart of the agent has ended the reboot")
 		}
 		s.stop()
@@ -78,7 +82,8 @@ func TestFakeRebootEndsOnlyInAnotherBootAndIsNotRepeated(t *testing.T) {
 
 func TestFakeRebootFailsIfMachineStaysUpOrOrderIsLate(t *testing.T) {
 	withFakePatcher(t, func(s *testAgent, p *FakePatcher) {
-		first, late := s.order(1, patchStep(patch.VerbReboot, `{"seconds":900}`)), s.order(2, patchStep(patch.VerbReboot, `{"seconds":600}`))
+		first := s.order(1, patchStep(patch.VerbReboot, `{"seconds":900}`))
+		late := s.order(2, patchStep(patch.VerbReboot, `{"seconds":600}`))
 		s.send(first)
 		s.send(late)
 		pass(901 * time.Second)
@@ -92,8 +97,10 @@ func TestFakeRebootFailsIfMachineStaysUpOrOrderIsLate(t *testing.T) {
 
 func TestFakePatcherGetsNothingButValidUpgrades(t *testing.T) {
 	withFakePatcher(t, func(s *testAgent, p *FakePatcher) {
-		risky, onFile := patchStep(patch.VerbUpgrade, `[]`), patchStep(patch.VerbUpgrade, `[]`)
-		risky.Risky, onFile.Collection = &wire.Risky{Timeout: 1, Check: []string{"id"}}, "files"
+		risky := patchStep(patch.VerbUpgrade, `[]`)
+		onFile := patchStep(patch.VerbUpgrade, `[]`)
+		risky.Risky = &wire.Risky{Timeout: 1, Check: []string{"id"}}
+		onFile.Collection = "files"
 		steps := []wire.Step{risky, onFile, patchStep(patch.VerbReboot, `{"seconds":-1}`)}
 		for _, pair := range [][2]string{{"-oDPkg::Pre-Invoke::=id", "2"}, {"./x.deb", "2"}, {"x-", "2"}, {"x*", "2"}, {"x", "2 y"}, {"x", "2/sid"}, {"x", ""}} {
 			steps = append(steps, patchStep(patch.VerbUpgrade, `[{"name":"`+pair[0]+`","before":"1","after":"`+pair[1]+`"}]`))

@@ -48,7 +48,8 @@ func (e *enforcer) accept(p wire.Policy) (rearmed []string) {
 		e.awaiting = time.Time{}
 	}
 	p.Rules = cmp.Or(p.Rules, old.Rules)
-	e.policy, e.estimate = p, newClock(e.a.clock.lastSeen(), e.a.clock.boot)
+	e.policy = p
+	e.estimate = newClock(e.a.clock.lastSeen(), e.a.clock.boot)
 	if p.Digest != old.Digest {
 		e.a.log.Info("accepted a policy", "enforcing", len(p.Rules.Applications) > 0, "paused", !p.Rules.PausedUntil.IsZero())
 		rearmed = e.setRules(e.allowedRules())
@@ -78,7 +79,8 @@ func (e *enforcer) setRules(rules map[string]wire.Rule) (rearmed []string) {
 			delete(e.stored.Restarts, service)
 		}
 	}
-	e.rules, e.notBefore = rules, time.Now().Add(orderDelay)
+	e.rules = rules
+	e.notBefore = time.Now().Add(orderDelay)
 	return rearmed
 }
 

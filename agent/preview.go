@@ -66,7 +66,8 @@ func (a *Agent) hasNewCheck(s wire.Step) bool {
 	applied := a.store.want(s.Collection, s.Resource)
 	_ = json.Unmarshal(applied, &was) // nil if it is new
 	_, secrets := collection.CutSecrets(applied)
-	was.Undo, was.Interval = is.Undo, is.Interval
+	was.Undo = is.Undo
+	was.Interval = is.Interval
 	return is.Check != "" && (len(secrets.Attributes) > 0 || !reflect.DeepEqual(was, is))
 }
 

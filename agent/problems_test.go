@@ -15,11 +15,13 @@ func TestProblemLastsUntilItsWriteSucceedsOrIsGivenUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var p problems
 		full := errors.New("no\nspace" + strings.Repeat("é", 1000))
-		_, _ = p.record(writeContents, full), p.record(writeOrder, nil)
+		_ = p.record(writeContents, full)
+		_ = p.record(writeOrder, nil)
 		if got := p.current(); !strings.Contains(got, "no space") || len(got) > wire.MaxProblem {
 			t.Errorf("after another write succeeded: %q", got)
 		}
-		_, _ = p.record(writeContents, nil), p.record(writeOrder, nil)
+		_ = p.record(writeContents, nil)
+		_ = p.record(writeOrder, nil)
 		if got := p.current(); got != "" {
 			t.Errorf("after the write succeeded: %q", got)
 		}

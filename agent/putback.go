@@ -31,7 +31,8 @@ func (ex *execution) finalSteps() int {
 func (ex *execution) markPutBack() (changed []step) {
 	ex.mu.Lock()
 	defer ex.mu.Unlock()
-	unfinished, cause := map[string]bool{}, "the change was canceled"
+	unfinished := map[string]bool{}
+	cause := "the change was canceled"
 	for i, s := range slices.Backward(ex.steps) {
 		r := &ex.results[i]
 		if s.Verb == wire.VerbApply && r.Status != wire.StatusOK {

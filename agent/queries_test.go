@@ -137,9 +137,14 @@ func TestInvalidQueriesAreDropped(t *testing.T) {
 	}
 	s.start()
 	good, key := s.newQuery("good", wire.Question{Subject: wire.SubjectFile, Name: "/a", Limit: 1})
-	late, foreign, forged := good, good, good
-	late.ID, late.Issued, late.Expires = "late", good.Issued.Add(-time.Hour), good.Issued.Add(-time.Minute)
-	foreign.ID, foreign.Agent = "foreign", "another"
+	late := good
+	foreign := good
+	forged := good
+	late.ID = "late"
+	late.Issued = good.Issued.Add(-time.Hour)
+	late.Expires = good.Issued.Add(-time.Minute)
+	foreign.ID = "foreign"
+	foreign.Agent = "another"
 	forged.ID = "forged"
 	s.agent.clock.advance(good.Epoch, good.Issued)
 	s.sendQuery(late)
@@ -185,7 +190,8 @@ func TestQueriesAreRefusedWhenBacklogIsFull(t *testing.T) {
 	queries := map[string]wire.Query{}
 	for i := range queryWorkers + queryBacklog + 3 {
 		q, key := s.newQuery(fmt.Sprintf("q%d", i), wire.Question{Subject: wire.SubjectFile, Name: "/a", Limit: 1})
-		keys[q.ID], queries[q.ID] = key, q
+		keys[q.ID] = key
+		queries[q.ID] = q
 		if i == 0 {
 			first = q
 		}

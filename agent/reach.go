@@ -36,7 +36,9 @@ func (l *link) run(ctx context.Context, connect func(context.Context) error) err
 		attempt, cancel := context.WithCancelCause(ctx)
 		ended := make(chan struct{})
 		l.mu.Lock()
-		l.cancel, l.ended, l.failure = cancel, ended, nil
+		l.cancel = cancel
+		l.ended = ended
+		l.failure = nil
 		l.mu.Unlock()
 		err := connect(attempt)
 		cancel(nil)
@@ -50,7 +52,8 @@ func (l *link) run(ctx context.Context, connect func(context.Context) error) err
 // redial ends the present connection, and waits until it is closed.
 func (l *link) redial() {
 	l.mu.Lock()
-	cancel, ended := l.cancel, l.ended
+	cancel := l.cancel
+	ended := l.ended
 	l.mu.Unlock()
 	if cancel != nil {
 		cancel(errRedial)
@@ -103,9 +106,11 @@ func (a *Agent) askBus(ctx context.Context, timeout time.Duration) error {
 	l := &a.link
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	nonce, answered := rand.Text(), false
+	nonce := rand.Text()
+	answered := false
 	l.mu.Lock()
-	l.nonce, l.answered = nonce, func() { answered = true; cancel() }
+	l.nonce = nonce
+	l.answered = func() { answered = true; cancel() }
 	l.mu.Unlock()
 	for ok := true; ok; ok = sleep(ctx, reachRepeat) && !l.failed() {
 		a.outbox.fetch(wire.Fetch{Agent: a.identity.Agent, Order: nonce})

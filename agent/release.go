@@ -141,8 +141,12 @@ func (a *Agent) predict(ctx context.Context, steps []wire.Step) ([]wire.Predicti
 	for i := range steps {
 		list[i] = &steps[i]
 	}
-	change, out, changes := a.ledger.Change(a.collections, a.store.want, "", list), make([]wire.Prediction, len(steps)), map[int]bool{}
-	written, vacated := map[string]bool{}, map[string]bool{} // paths, by earlier steps
+	change := a.ledger.Change(a.collections, a.store.want, "", list)
+	out := make([]wire.Prediction, len(steps))
+	changes := map[int]bool{}
+	// paths, by earlier steps
+	written := map[string]bool{}
+	vacated := map[string]bool{}
 	for i, s := range steps {
 		var p resource.Plan
 		c, err := a.collection(s.Collection)
@@ -170,10 +174,12 @@ func (a *Agent) predict(ctx context.Context, steps []wire.Step) ([]wire.Predicti
 			p = a.predictApply(ctx, c, s, written)
 		}
 		if path.IsAbs(s.Resource) {
-			written[s.Resource], vacated[s.Resource] = s.Verb == wire.VerbApply, p.Effect.Gone()
+			written[s.Resource] = s.Verb == wire.VerbApply
+			vacated[s.Resource] = p.Effect.Gone()
 		}
 		_, secrets := collection.CutSecrets(a.store.want(s.Collection, s.Resource))
-		p.Detail, err = secrets.MaskText(p.Detail), secrets.MaskError(err)
+		p.Detail = secrets.MaskText(p.Detail)
+		err = secrets.MaskError(err)
 		switch {
 		case ctx.Err() != nil:
 			return nil, ctx.Err()
@@ -183,7 +189,8 @@ func (a *Agent) predict(ctx context.Context, steps []wire.Step) ([]wire.Predicti
 		case p.Running && slices.ContainsFunc(s.Restart, func(n int) bool { return changes[n] }):
 			p.Detail = strings.TrimPrefix(p.Detail+"; restarted, since its files change", "; ")
 		}
-		out[i], changes[i] = wire.Prediction{Effect: string(p.Effect), Detail: p.Detail}, p.Do != nil
+		out[i] = wire.Prediction{Effect: string(p.Effect), Detail: p.Detail}
+		changes[i] = p.Do != nil
 	}
 	return out, nil
 }

@@ -40,7 +40,8 @@ func TestSyncState(t *testing.T) {
 	first.ChangeID = "c1"
 	s.send(first)
 	s.outcome(first.ID)
-	hold, begun := make(chan struct{}), make(chan struct{})
+	hold := make(chan struct{})
+	begun := make(chan struct{})
 	s.files.hook = func(call, id string) error {
 		if call == "act" && id == "/slow" {
 			close(begun)
@@ -79,7 +80,8 @@ func TestSyncState(t *testing.T) {
 	late := s.order(4, act("files", "/late", "run")) // of the old epoch
 	s.send(late)
 	next := s.order(4, act("files", "/next", "run"))
-	next.ID, next.Epoch = "order-next", 9
+	next.ID = "order-next"
+	next.Epoch = 9
 	s.send(next)
 	s.outcome(next.ID)
 	if s.files.actCount("run /late") != 0 || s.files.actCount("run /next") != 1 {
@@ -95,7 +97,8 @@ func TestInvalidResyncGetsNoAnswer(t *testing.T) {
 	s.resync(5, 0)
 	q := wire.SyncRequest{Agent: s.id.Agent, Epoch: 4, Issued: time.Now()}
 	other := q
-	other.Agent, other.Epoch = "another", 6
+	other.Agent = "another"
+	other.Epoch = 6
 	forged := q
 	forged.Epoch = 7
 	for _, envelope := range [][]byte{

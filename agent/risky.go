@@ -124,7 +124,8 @@ func (ex *execution) endTrial(ctx context.Context) error {
 // endTrial calls Trial.End until the decision is on disk or the agent stops.
 func (a *Agent) endTrial(ctx context.Context, t *risky.Trial, failure string, reach func(context.Context) error) error {
 	err := a.retryWrite(ctx, func() error {
-		if err := t.End(ctx, failure, reach); ctx.Err() == nil {
+		err := t.End(ctx, failure, reach)
+		if ctx.Err() == nil {
 			return err
 		}
 		return nil
@@ -144,9 +145,12 @@ func (ex *execution) markUndone() {
 	defer ex.mu.Unlock()
 	for i := range ex.results {
 		r := &ex.results[i]
-		r.Status, r.Changed, r.Error = wire.StatusUndone, false, ""
+		r.Status = wire.StatusUndone
+		r.Changed = false
+		r.Error = ""
 		if why, left := ex.trial.Left[i]; left {
-			r.Status, r.Error = wire.StatusError, "not undone: "+why
+			r.Status = wire.StatusError
+			r.Error = "not undone: " + why
 		}
 	}
 	ex.results[0].Error = ex.trial.Report

@@ -36,7 +36,8 @@ func (a *Agent) correctRisky(ctx context.Context, repairs []repair) {
 	}
 	c := &riskyCorrection{Trial: a.risky.Open(id+rand.Text(), "correction", nil)}
 	for _, r := range repairs {
-		if r.trial = c; ctx.Err() != nil || c.Pending() && c.failure != "" || !a.correct(ctx, r) {
+		r.trial = c
+		if ctx.Err() != nil || c.Pending() && c.failure != "" || !a.correct(ctx, r) {
 			break
 		}
 	}
@@ -88,7 +89,10 @@ func (a *Agent) runRepair(ctx context.Context, r repair, want json.RawMessage, c
 	}
 	s := wire.Step{Collection: r.collection, Resource: r.id, Verb: wire.VerbApply, Want: want, Risky: r.risky}
 	if r.action != "" {
-		s.Verb, s.Action, s.Args, s.Want = wire.VerbAct, r.action, want, nil
+		s.Verb = wire.VerbAct
+		s.Action = r.action
+		s.Args = want
+		s.Want = nil
 	}
 	call.limit = min(call.limit, cmp.Or(c.Limit(s), call.limit))
 	c.steps++
@@ -114,7 +118,10 @@ func (e *enforcer) trialEnded(trial risky.Record, giveUp bool) {
 	summary, _, _ := strings.Cut(trial.Report, "\n") // the rest may quote secrets
 	for key, at := range e.stored.Attempts {
 		if at.Trial == trial.ID {
-			at.Trial, at.Applied, at.Undone, at.Error = "", false, giveUp, cmp.Or(at.Error, summary)
+			at.Trial = ""
+			at.Applied = false
+			at.Undone = giveUp
+			at.Error = cmp.Or(at.Error, summary)
 			e.stored.Attempts[key] = at
 		}
 	}

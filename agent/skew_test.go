@@ -49,7 +49,8 @@ func TestAgentWorksWhenClockIsHoursOff(t *testing.T) {
 			order := func(n int, issued, expires time.Duration) wire.Order {
 				w := o.Order(a.identity.Agent, n, apply("files", "/a", "1"), act("files", "/x", "run"))
 				now := time.Now().Add(ahead)
-				w.Issued, w.Expires = now.Add(issued), now.Add(expires)
+				w.Issued = now.Add(issued)
+				w.Expires = now.Add(expires)
 				return w
 			}
 			first := order(1, 0, time.Hour)
@@ -100,7 +101,8 @@ func TestLoginIsRefusedWhenClockIsADayOff(t *testing.T) {
 	o := startSkewed(t, 24*time.Hour)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	log, s := &logText{}, openState(t, t.TempDir())
+	log := &logText{}
+	s := openState(t, t.TempDir())
 	done := make(chan error, 1)
 	go func() {
 		done <- Enroll(ctx, s, EnrollOptions{Log: slog.New(slog.NewTextHandler(log, nil)), URLs: []string{o.URL}, Token: o.Token, Name: "web1"})

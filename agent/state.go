@@ -190,7 +190,8 @@ func (s *State) loadKeys() error {
 		return s.makeKeys()
 	}
 	if err == nil {
-		s.Key, s.sealing = ed25519.NewKeyFromSeed(k.Ed25519), readSealingKeys(s.Dir)
+		s.Key = ed25519.NewKeyFromSeed(k.Ed25519)
+		s.sealing = readSealingKeys(s.Dir)
 	}
 	return err
 }

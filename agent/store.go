@@ -70,7 +70,8 @@ func openStore(path string, log *slog.Logger) (*store, error) {
 	for _, x := range body.Expectations {
 		s.put(x)
 	}
-	s.catalogs, s.unsaved = body.Catalogs, false
+	s.catalogs = body.Catalogs
+	s.unsaved = false
 	return s, nil
 }
 
@@ -131,7 +132,8 @@ func (s *store) put(x expectation) (isNew bool) {
 	if ok && string(old.Want) == string(x.Want) && old.Content == x.Content && old.Origin == x.Origin {
 		return false
 	}
-	s.expected[x.Collection][x.Resource], s.unsaved = x, true
+	s.expected[x.Collection][x.Resource] = x
+	s.unsaved = true
 	return !ok
 }
 

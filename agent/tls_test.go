@@ -50,7 +50,8 @@ func TestAgentFollowsTheCAAndNeverReturnsToAnOldOne(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	hub, k := presentedBy(t, pki.Authorities{cas[2], cas[1], cas[0]}), s.reopenKeyring()
+	hub := presentedBy(t, pki.Authorities{cas[2], cas[1], cas[0]})
+	k := s.reopenKeyring()
 	announce := func(from, to int) {
 		k.follow(wire.KeyAnswer{SealingKey: k.status().Sealing, OldCA: cas[from].Fingerprint(), NewCA: cas[to].Cert().Raw})
 	}
@@ -62,7 +63,8 @@ func TestAgentFollowsTheCAAndNeverReturnsToAnOldOne(t *testing.T) {
 			t.Fatalf("after %d rotations: %v", i, err)
 		}
 	}
-	if announce(0, 1); k.status().CA != cas[2].Fingerprint() || s.reopenKeyring().status().CA != cas[2].Fingerprint() {
+	announce(0, 1)
+	if k.status().CA != cas[2].Fingerprint() || s.reopenKeyring().status().CA != cas[2].Fingerprint() {
 		t.Error("a replayed announcement has changed the pin")
 	}
 

@@ -97,7 +97,8 @@ func (w *watch) release(id string, check bool) {
 	check = check || w.a.journal.LastAlert(w.c.Name(), id) != "" // a new description may end drift without changing the machine
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.held[id]--; w.held[id] > 0 {
+	w.held[id]--
+	if w.held[id] > 0 {
 		return
 	}
 	delete(w.held, id)
@@ -128,7 +129,8 @@ func (w *watch) checker(want json.RawMessage) caller {
 	call := caller{log: w.a.log, c: w.c, limit: checkTimeout}
 	if s, ok := w.c.(resource.Scheduler); ok {
 		_, timeout := s.Schedule(want)
-		call.limit, call.interruptible = checkTimeout+timeout, true
+		call.limit = checkTimeout + timeout
+		call.interruptible = true
 	}
 	return call
 }
@@ -169,7 +171,8 @@ func (w *watch) run(ctx context.Context) {
 func (w *watch) listDue() (ids []string, wait time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	now, wait := time.Now(), time.Hour
+	now := time.Now()
+	wait = time.Hour
 	for id, at := range w.due {
 		if at.After(now) {
 			wait = min(wait, at.Sub(now))
@@ -218,7 +221,8 @@ func (w *watch) check(ctx context.Context, id string) {
 	w.a.addFailedRestart(ctx, call, id, &d)
 	w.a.enforcer.addFailedActions(w.c.Name(), id, &d)
 	next := w.nextCheck(id)
-	if wait := w.recordFailure(id, err); err != nil {
+	wait := w.recordFailure(id, err)
+	if err != nil {
 		if !call.interruptible { // a slow check keeps its own interval
 			next = min(jitter(2*checkRetry), w.a.interval)
 		}
@@ -245,7 +249,8 @@ func (w *watch) check(ctx context.Context, id string) {
 	}
 	if err := w.a.stopIfBroken(w.a.problems.record(journal.Key(w.c.Name(), id), w.report(ctx, x, d))); err != nil {
 		w.a.log.Warn("drift could not be reported", "collection", w.c.Name(), "resource", id, "error", err)
-		next, found = min(jitter(2*checkRetry), w.a.interval), foundNothing
+		next = min(jitter(2*checkRetry), w.a.interval)
+		found = foundNothing
 	}
 	w.scheduleCheck(id, next)
 }
@@ -325,7 +330,8 @@ func (w *watch) report(ctx context.Context, x expectation, d resource.Diff) erro
 			return fmt.Errorf("encode the observed state: %w", err)
 		}
 		sum := sha256.Sum256(slices.Concat(alert.Expected, []byte{0}, alert.Observed, fmt.Append(nil, alert.Correction)))
-		if digest = hex.EncodeToString(sum[:16]); digest == reported {
+		digest = hex.EncodeToString(sum[:16])
+		if digest == reported {
 			w.updateTimes(x.Resource, (*changeTimes).reported)
 			return nil
 		}

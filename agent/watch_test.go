@@ -58,7 +58,8 @@ func TestDriftIsReportedWithinOneSecond(t *testing.T) {
 		s.receipt(a.Sequence)
 		s.files.set("/a", "1")
 		advanceTime(time.Second)
-		if alerts = s.publisher.alerts(); len(alerts) != 2 || !alerts[1].alert.Compliant || len(alerts[1].alert.Expected) != 0 {
+		alerts = s.publisher.alerts()
+		if len(alerts) != 2 || !alerts[1].alert.Compliant || len(alerts[1].alert.Expected) != 0 {
 			t.Errorf("the repair was not reported: %+v", alerts[1:])
 		}
 	})

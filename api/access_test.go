@@ -44,7 +44,8 @@ func basicAuth(user, password string) string {
 func TestRoles(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()
-	org, env := map[string]string{"org": "acme"}, map[string]string{"org": "acme", "env": "Dev"}
+	org := map[string]string{"org": "acme"}
+	env := map[string]string{"org": "acme", "env": "Dev"}
 	secret := map[string]any{"key": "password", "value": "hunter2", "schema": map[string]any{"type": "string", "secret": true}}
 	s.call(s.admin, client.Op{Name: "settings.create", Level: "environment", Params: env, Body: secret}, nil)
 	s.call(s.admin, client.Op{Name: "host.applications.create", Params: host(), Body: map[string]any{"application": "web"}}, nil)

@@ -20,7 +20,8 @@ func accountEndpoints() map[string]endpoint {
 			_, codes := account.TOTP(r, user.ID)
 			doc := spec.Account{User: account.UserDoc(user), TOTP: codes, Rights: c.caller.rights(r), Suspended: c.caller.suspensions(r)}
 			if session := c.caller.session; session != nil {
-				doc.Session, doc.SessionExpires = true, model.FormatTime(session.Expires)
+				doc.Session = true
+				doc.SessionExpires = model.FormatTime(session.Expires)
 			}
 			return doc, nil
 		})},
@@ -161,7 +162,8 @@ func createSession(c *call, view *state.View, _ scope, doc spec.SessionRequest) 
 
 // deleteSession deletes one of the caller's sessions; "current" names that of the request.
 func deleteSession(c *call, tx *state.Tx, user *model.UserRow) (any, error) {
-	id, own := c.params["id"], c.caller.session
+	id := c.params["id"]
+	own := c.caller.session
 	if id == "current" {
 		if own == nil {
 			return nil, model.Errorf(model.NotFound, "this request has no session: it was sent with a password")

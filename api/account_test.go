@@ -192,7 +192,9 @@ func TestSessionsAreListedAndRevoked(t *testing.T) {
 	s := newSite(t).seed()
 	s.user("anna", "users", "acme")
 	s.user("ben", "users", "acme")
-	one, two, other := s.login("anna"), s.login("anna"), s.login("ben")
+	one := s.login("anna")
+	two := s.login("anna")
+	other := s.login("ben")
 	with := func(token string) []string { return []string{"Authorization", "", "X-ComodIT-JwtToken", token} }
 	var l struct{ Items []model.Session }
 	a := s.raw("GET", "/account/sessions/", "", with(one)...)
@@ -313,7 +315,9 @@ func TestNewPasswordHoldsOnEveryNode(t *testing.T) {
 	}
 	s.call(s.admin, client.Op{Name: "users.password", Params: map[string]string{"name": "anna"}, Body: map[string]string{"password": "another one"}}, nil)
 	for _, url := range []string{s.url, second} {
-		if old, now := get(url, "anna-password"), get(url, "another one"); old != 401 || now != 200 {
+		old := get(url, "anna-password")
+		now := get(url, "another one")
+		if old != 401 || now != 200 {
 			t.Errorf("the old password answers %d, the new one %d", old, now)
 		}
 	}

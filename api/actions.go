@@ -52,7 +52,8 @@ func needOf(right model.Right) auth.Action {
 // hostActionEndpoint returns the endpoint that does an action on the host in the path.
 func hostActionEndpoint(action rollout.Action, route rollout.Route) endpoint {
 	do := func(c *call, tx *state.Tx, at scope, a model.HostAction) (any, error) {
-		a.Action, a.Verb = action.Name, route.Verb
+		a.Action = action.Name
+		a.Verb = route.Verb
 		result, err := c.world().Do(tx, at.host, a)
 		if err != nil {
 			return nil, err
@@ -145,7 +146,8 @@ func runAction(c *call, tx *state.Tx, at scope, req model.ActionRequest) (any, e
 			inParentheses(selected.Warnings), len(hosts))}
 	}
 	doc, err := c.startAction(tx, at, req, hosts)
-	c.selection.Warnings, c.selection.Confirm = selected.Warnings, bare
+	c.selection.Warnings = selected.Warnings
+	c.selection.Confirm = bare
 	return doc, err
 }
 
@@ -240,15 +242,23 @@ func (at scope) mayAct(r state.Reader, h *model.HostRow, a *model.HostAction) er
 
 // completePlan adds to the plan of a dry run its groups and waves, and what an action found out about its selection.
 func (c *call) completePlan(plan *model.Plan) {
-	plan.Groups, plan.Adoption, plan.Gates = orchestrate.GroupHosts(plan.Hosts), c.adoption, c.gates.notes
+	plan.Groups = orchestrate.GroupHosts(plan.Hosts)
+	plan.Adoption = c.adoption
+	plan.Gates = c.gates.notes
 	if c.rollout != nil {
 		plan.Waves = c.rollout.Waves
 		plan.ByEnvironment = len(c.rollout.Environments) > 0
 		plan.Waves.Canary = cmp.Or(c.query.Get("canary"), c.selection.Waves.Canary)
 	}
 	if s := c.selection; s.Selected != nil {
-		plan.Description, plan.Selected, plan.Skipped, plan.Refused = s.Description, s.Selected, s.Skipped, s.Refused
-		plan.Count, plan.LeftOut, plan.Confirm, plan.Warnings = s.Count, s.LeftOut, s.Confirm, s.Warnings
+		plan.Description = s.Description
+		plan.Selected = s.Selected
+		plan.Skipped = s.Skipped
+		plan.Refused = s.Refused
+		plan.Count = s.Count
+		plan.LeftOut = s.LeftOut
+		plan.Confirm = s.Confirm
+		plan.Warnings = s.Warnings
 		plan.Operations = s.Operations
 	}
 	plan.Operations = slices.Concat(plan.Operations, c.triggered.operations)

@@ -15,7 +15,8 @@ import (
 
 func TestRoutesOfActionsExistAndNeedTheirRight(t *testing.T) {
 	t.Parallel()
-	routes, all := spec.Routes(), endpoints()
+	routes := spec.Routes()
+	all := endpoints()
 	for _, action := range rollout.Actions() {
 		if len(action.Routes) == 0 {
 			t.Errorf("action %s has no route for one host", action.Name)
@@ -46,7 +47,8 @@ func TestArgumentsOfActionsAreTheFieldsOfHostAction(t *testing.T) {
 	}
 	slices.Sort(fields)
 	slices.Sort(arguments)
-	if arguments = slices.Compact(arguments); !slices.Equal(fields, arguments) {
+	arguments = slices.Compact(arguments)
+	if !slices.Equal(fields, arguments) {
 		t.Errorf("the fields are %v, the arguments %v", fields, arguments)
 	}
 }

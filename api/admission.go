@@ -25,7 +25,8 @@ func callOf(ctx context.Context) *call {
 
 // admitted returns a configuration whose services work only in the turns of a request. Handlers reach no others.
 func admitted(cfg Config) Config {
-	cfg.Store, cfg.Machines = admittedStore{cfg.Store}, admittedMachines{cfg.Machines}
+	cfg.Store = admittedStore{cfg.Store}
+	cfg.Machines = admittedMachines{cfg.Machines}
 	if cfg.Platforms != nil {
 		cfg.Platforms = admittedPlatforms{cfg.Platforms}
 	}

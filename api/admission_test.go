@@ -63,8 +63,10 @@ func newTrappedNode(t *testing.T, s *site, change func(*limits.Limits)) trappedN
 	withMachines(&cfg)
 	withConsoles(&cfg)
 	withAgents(&fakeAgents{})(&cfg)
-	cfg.Limits.RequestsWaiting, cfg.Limits.ErrorsPerSecond = 0, 1e6
-	if change(&cfg.Limits); cfg.Limits.Renderings == 0 {
+	cfg.Limits.RequestsWaiting = 0
+	cfg.Limits.ErrorsPerSecond = 1e6
+	change(&cfg.Limits)
+	if cfg.Limits.Renderings == 0 {
 		cfg.Views = views.Runner{Command: []string{"/no/program"}} // starting it is an internal error
 	}
 	a, err := api.New(cfg)
@@ -90,7 +92,8 @@ func (b *watchedBody) Read(p []byte) (int, error) {
 func (n trappedNode) send(method, path, body string, length int, headers ...string) (a answer, read bool) {
 	n.t.Helper()
 	watched := &watchedBody{Reader: strings.NewReader(body)}
-	r, w := httptest.NewRequest(method, "/api"+path, watched), httptest.NewRecorder()
+	r := httptest.NewRequest(method, "/api"+path, watched)
+	w := httptest.NewRecorder()
 	r.ContentLength = int64(length)
 	r.Header.Set("Content-Type", "multipart/form-data; boundary=B") // only uploads look at it
 	for pair := range slices.Chunk(headers, 2) {
@@ -118,7 +121,8 @@ func TestNoRouteWorksBeforeItIsAuthorizedAndAdmitted(t *testing.T) {
 	t.Parallel()
 	w := &hostileSite{twoOrganizations: newTwoOrganizations(t)}
 	w.acme["links.show:token"] = strings.TrimPrefix(w.fileLink(), "/links/")
-	admin, outsider := []string{"Authorization", basicAuth("admin", adminPassword)}, []string{"Authorization", basicAuth("nogroup", callerPassword)}
+	admin := []string{"Authorization", basicAuth("admin", adminPassword)}
+	outsider := []string{"Authorization", basicAuth("nogroup", callerPassword)}
 	usedKey := append([]string{spec.HeaderIdempotencyKey, "a-key-that-was-used-before"}, outsider...)
 	if a := w.raw("POST", "/account/_signin_code", "", usedKey...); a.status >= 300 {
 		t.Fatalf("the write with the key: %d %s", a.status, a.body)
@@ -127,7 +131,8 @@ func TestNoRouteWorksBeforeItIsAuthorizedAndAdmitted(t *testing.T) {
 	busy := newTrappedNode(t, w.site, func(l *limits.Limits) { l.Renderings = 0 })
 	full := newTrappedNode(t, w.site, func(l *limits.Limits) { l.Transfers = 0 })
 	for _, r := range spec.Routes() {
-		path, body := w.path(r, func(_, v string) string { return v }), anyBody
+		path := w.path(r, func(_, v string) string { return v })
+		body := anyBody
 		switch {
 		case r.Body.Media == spec.MediaForm:
 			body = anyUpload
@@ -157,7 +162,8 @@ func TestInstallersAndPlatformsNeedATurn(t *testing.T) {
 	t.Parallel()
 	s := newInstallation(t, "", "rootpw ${pw}")
 	s.machine("up", model.InstanceRunning)
-	admin, up := []string{"Authorization", basicAuth("admin", adminPassword)}, inAcme+"/environments/Dev/hosts/up"
+	admin := []string{"Authorization", basicAuth("admin", adminPassword)}
+	up := inAcme + "/environments/Dev/hosts/up"
 	a, _ := newTrappedNode(t, s.site, func(l *limits.Limits) { l.Renderings = 0 }).send("GET", s.link+"/files/ks", "", 0)
 	busy(t, "the file of an installer", a)
 	n := newTrappedNode(t, s.site, func(l *limits.Limits) { l.PlatformCalls = 0 })
@@ -229,7 +235,10 @@ func TestOneTimeAddressIsUsedUpByAnErrorOfItsTemplate(t *testing.T) {
 		t.Fatal(err)
 	}
 	link := s.fileLink()
-	busy(t, "without a turn", s.limited(func(l *limits.Limits) { l.Renderings, l.RequestsWaiting = 0, 0 }).raw("GET", link, "", "Authorization", ""))
+	busy(t, "without a turn", s.limited(func(l *limits.Limits) {
+		l.Renderings = 0
+		l.RequestsWaiting = 0
+	}).raw("GET", link, "", "Authorization", ""))
 	for _, want := range []int{400, 404} {
 		if a := s.raw("GET", link, "", "Authorization", ""); a.status != want {
 			t.Errorf("want %d: %d %s", want, a.status, a.body)

@@ -48,7 +48,8 @@ func listWaivers(c *call, r state.Reader, at scope) (any, error) {
 func listQuestions(c *call, r state.Reader, at scope) (any, error) {
 	rows := state.List[model.QuestionRow](r, model.ObjectsOf(at.org.ID))
 	selected, err := c.selectedIDs(r, at)
-	to, all := c.query.Get("to"), c.flag("all", false)
+	to := c.query.Get("to")
+	all := c.flag("all", false)
 	var docs []model.HostQuestion
 	for _, q := range rows {
 		if selected[q.HostID] && (all || q.Answer == "") && (to == "" || strings.EqualFold(to, q.To)) {
@@ -143,6 +144,7 @@ func adoptDrift(c *call, tx *state.Tx, at scope, req model.AdoptRequest) (any, e
 	if err := p.Apply(); err != nil {
 		return nil, err
 	}
-	c.adoption, c.summary = &p.Adoption, "adopted the drift of "+p.Resource+" from "+at.host.Name
+	c.adoption = &p.Adoption
+	c.summary = "adopted the drift of " + p.Resource + " from " + at.host.Name
 	return p.Adoption, nil
 }

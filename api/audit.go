@@ -21,7 +21,8 @@ func (c *call) record(at scope, object string) model.AuditRecord {
 	rec := model.AuditRecord{Actor: c.caller.name, Kind: model.ActorOpen, Address: addressText(c), Request: c.id, Action: c.route.Name, Object: object}
 	switch {
 	case c.caller.user != nil:
-		rec.Kind, rec.Fullname = model.ActorUser, c.caller.user.Fullname
+		rec.Kind = model.ActorUser
+		rec.Fullname = c.caller.user.Fullname
 	case c.caller.key != nil:
 		rec.Kind = model.ActorKey
 	}
@@ -109,7 +110,10 @@ func (c *call) audit(tx *state.Tx, at scope, response reply) error {
 	rec := c.record(at, c.object(response))
 	rec.Read = c.showsSecret
 	if c.invitedTo != "" {
-		orgID, rec.Fullname, rec.Address = c.invitedTo, "", "" // the user may have declined
+		// The user may have declined.
+		orgID = c.invitedTo
+		rec.Fullname = ""
+		rec.Address = ""
 	}
 	return notify.Audit(tx, orgID, rec)
 }

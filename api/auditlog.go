@@ -119,7 +119,8 @@ func (c *call) logCursor(q *logQuery, r state.Reader) error {
 		q.rng.From = n[1] + 1
 		return nil
 	}
-	if q.rng.Before = n[1]; n[1] == 0 {
+	q.rng.Before = n[1]
+	if n[1] == 0 {
 		q.rng.Until = time.Unix(0, 1) // nothing is before the first
 	}
 	return nil
@@ -147,7 +148,9 @@ func (q *logQuery) cursor(seq uint64) string { return fmt.Sprintf("%d-%d", q.epo
 // scan calls take with the records that may match, in the requested order, until take returns false or most records were read. It
 // returns the cursor of the next page, "" at the end.
 func (q *logQuery) scan(r state.Reader, log string, most int, take func(l state.LogRecord) bool) (next string) {
-	read, looked, ended := state.ReadLog, 0, true
+	read := state.ReadLog
+	looked := 0
+	ended := true
 	if q.newest {
 		read = state.ReadLogBack
 	}
@@ -176,7 +179,8 @@ func (c *call) listAudit(r state.Reader, at scope) (any, error) {
 	// Without a limit, the response has the newest records, oldest first.
 	reversed := !q.limited && !q.newest && c.query.Get("cursor") == ""
 	q.newest = q.newest || reversed
-	out, see := spec.AuditList{Items: []spec.AuditLog{}}, c.auditFilter(r, at)
+	out := spec.AuditList{Items: []spec.AuditLog{}}
+	see := c.auditFilter(r, at)
 	var bad error
 	out.Cursor = q.scan(r, auditLog(at), maxLogScanned, func(l state.LogRecord) bool {
 		rec, err := model.DecodeAudit(l.Data)
@@ -389,7 +393,9 @@ func (c *call) deliveries(r state.Reader, at scope, health notify.Health) (any, 
 	}
 	out := spec.DeliveryList{Items: []spec.Delivery{}, Waiting: health.Waiting}
 	if f := health.Failing; f != nil {
-		out.Failing, out.Disabled, out.Error = model.FormatTime(f.Since), f.Disabled, f.Error
+		out.Failing = model.FormatTime(f.Since)
+		out.Disabled = f.Disabled
+		out.Error = f.Error
 	}
 	out.Cursor = q.scan(r, model.DeliveryLogOf(at.org.ID, health.HookID), maxLogScanned, func(l state.LogRecord) bool {
 		var rec model.DeliveryRecord

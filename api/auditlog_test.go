@@ -113,14 +113,17 @@ func TestAuditQuery(t *testing.T) {
 	}
 	for _, order := range []string{"oldest", "newest"} {
 		var parts []spec.AuditLog
-		cursor, pages := "", 0
+		cursor := ""
+		pages := 0
 		for {
 			part := s.auditOf(log, "?kind=setting&limit=7&order="+order+"&cursor="+cursor)
 			parts = append(parts, part.Items...)
-			if cursor = part.Cursor; cursor == "" {
+			cursor = part.Cursor
+			if cursor == "" {
 				break
 			}
-			if pages++; pages > 10 {
+			pages++
+			if pages > 10 {
 				t.Fatal("it does not end")
 			}
 			s.do("POST", "/organizations/acme/environments/", fmt.Sprintf(`{"name": "E%s%d"}`, order, pages)) // concurrent writes
@@ -424,7 +427,8 @@ func TestOtherWritesAreAudited(t *testing.T) {
 		for _, c := range state.List[model.Change](tx, model.ChangesOf(host.ID)) {
 			ended, _ := agents.EditChange(tx, c.ID)
 			for i := range ended.Tasks {
-				ended.Tasks[i].Status, ended.Tasks[i].Error = model.TaskError, "it failed"
+				ended.Tasks[i].Status = model.TaskError
+				ended.Tasks[i].Error = "it failed"
 			}
 			ended.Done = true
 			if err := agents.PutChange(tx, ended); err != nil {

@@ -25,7 +25,8 @@ func (c *call) awaitRollout(id string, index uint64) {
 	defer cancel()
 	epoch := view.Epoch()
 	for {
-		began, ws := time.Now(), state.NewWatchSet()
+		began := time.Now()
+		ws := state.NewWatchSet()
 		watched := c.srv.cfg.Store.Local().Watched(ws)
 		if watched.Epoch() != epoch || c.caller.checkStillValid(watched) != nil {
 			return

@@ -100,7 +100,8 @@ func BenchmarkBulk(b *testing.B) {
 		r := httptest.NewRequest("PUT", "/api/organizations/acme/environments/Dev/settings/", strings.NewReader(bodies[n%2]))
 		r.Header.Set(spec.HeaderAppKey, token)
 		w := httptest.NewRecorder()
-		if a.Handler().ServeHTTP(w, r); w.Code != 200 {
+		a.Handler().ServeHTTP(w, r)
+		if w.Code != 200 {
 			b.Fatal(w.Code, w.Body)
 		}
 	}

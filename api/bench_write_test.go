@@ -42,9 +42,11 @@ func BenchmarkWrite(b *testing.B) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	commit, notes := 0, 0
+	commit := 0
+	notes := 0
 	db.BeforeCommit(func(c *state.Commit) {
-		commit, notes = c.EncodedSize(), 0
+		commit = c.EncodedSize()
+		notes = 0
 		for _, n := range c.Appends {
 			notes += len(n.Data)
 		}

@@ -105,7 +105,8 @@ func (c *call) readBody() error {
 	pace := &pacedBody{ReadCloser: c.unread, rc: http.NewResponseController(c.writer), start: time.Now(), length: c.req.ContentLength, hold: c.holdBytes}
 	c.req.Body = http.MaxBytesReader(c.writer, pace, limit+64<<10)
 	err := c.readWithin(want, limit)
-	if c.req.Body = (unadmittedBody{}); err != nil {
+	c.req.Body = (unadmittedBody{})
+	if err != nil {
 		return pace.cause(err)
 	}
 	c.chargeBytes(int(pace.n))

@@ -46,7 +46,8 @@ func ownerOfBootLink(c *call, r state.Reader) (string, error) {
 // previewBoot returns what templates get when they are rendered for people: the token and the addresses of the job are masked.
 func (c *call) previewBoot(r state.Reader, at scope) plan.Boot {
 	boot, _ := c.srv.cfg.Machines.Boot(r, at.org.ID, at.host.ID) // errors concern the secrets
-	boot.Link, boot.Token = "", ""
+	boot.Link = ""
+	boot.Token = ""
 	return boot
 }
 
@@ -78,7 +79,8 @@ func showBootToken(c *call, r state.Reader, i *model.InstanceRow) (any, error) {
 func (c *call) recordDownload(what string, failure error) error {
 	e := model.MachineEntry{Step: "install", Result: model.StepNote, Text: addressText(c) + " downloaded " + what}
 	if failure != nil {
-		e.Result, e.Text = model.StepWarning, addressText(c)+" could not download "+what+": "+failure.Error()
+		e.Result = model.StepWarning
+		e.Text = addressText(c) + " could not download " + what + ": " + failure.Error()
 	}
 	e.Text = model.PlainText(e.Text)
 	return c.asInstaller(e.Text, func(tx *state.Tx, i *model.InstanceRow) error {
@@ -103,7 +105,9 @@ func (c *call) asInstaller(message string, write func(tx *state.Tx, i *model.Ins
 			return err
 		}
 		rec := c.record(scope{host: host}, "hosts/"+host.Name+"/instance")
-		rec.EnvID, rec.Read, rec.Message = host.EnvID(), c.isRead(), installerAudit+host.Name+": "+message
+		rec.EnvID = host.EnvID()
+		rec.Read = c.isRead()
+		rec.Message = installerAudit + host.Name + ": " + message
 		return notify.Audit(tx, i.OrgID, rec)
 	})
 }
@@ -111,7 +115,9 @@ func (c *call) asInstaller(message string, write func(tx *state.Tx, i *model.Ins
 // reportInstallation records the progress of an installer. The body is its log, of which the end is kept. For a step or a question,
 // its first line names that.
 func reportInstallation(c *call, r state.Reader, i *model.InstanceRow) (any, error) {
-	status, log, subject := c.params["status"], string(c.body), ""
+	status := c.params["status"]
+	log := string(c.body)
+	subject := ""
 	switch status {
 	case "started", "done", "failed":
 	case "step", "question":
@@ -126,7 +132,8 @@ func reportInstallation(c *call, r state.Reader, i *model.InstanceRow) (any, err
 		return nil, model.Errorf(model.Invalid, "an installer reports started, step, question, done or failed, not %q", status)
 	}
 	cut := len(log) >= plan.MaxMasked
-	if log = plan.StripEscapes(log); cut { // the first line may begin within a secret
+	log = plan.StripEscapes(log)
+	if cut { // the first line may begin within a secret
 		_, log, _ = strings.Cut(log[max(0, len(log)-plan.MaxMasked):], "\n")
 	}
 	log = plan.MaskMachineOutput(r, i.HostID, log)

@@ -178,9 +178,11 @@ func TestEveryFlavorAddsAnAnswerFileThatRenders(t *testing.T) {
 	s := newSite(t, withMachines).seed()
 	const hosts = inAcme + "/environments/Dev/hosts/"
 	for _, f := range model.Flavors() {
-		parameter, address := "root_ssh_keys", "http://node/agent/install.sh"
+		parameter := "root_ssh_keys"
+		address := "http://node/agent/install.sh"
 		if f.Name == "windows" {
-			parameter, address = "administrator_password", "/report/"
+			parameter = "administrator_password"
+			address = "/report/"
 		}
 		s.play([]exchange{
 			{"POST", inAcme + "/distributions/?flavor=" + f.Name, `{"name": "` + f.Name + `", "settings": [{"key": "kickstartName", "value": "mine"}]}`, 201, parameter},

@@ -100,7 +100,8 @@ func (s *Server) serve(g *gin.Context) {
 // log writes the request's log line. It bypasses slog.Logger, which looks up the caller's source line: that costs more than the
 // line itself.
 func (c *call) log(status int) {
-	ctx, to := c.req.Context(), c.srv.cfg.Log.Handler()
+	ctx := c.req.Context()
+	to := c.srv.cfg.Log.Handler()
 	if !to.Enabled(ctx, slog.LevelInfo) {
 		return
 	}
@@ -124,10 +125,12 @@ func (c *call) recovered(answer func() (reply, error)) (response reply, err erro
 		if p := recover(); p == http.ErrAbortHandler { //nolint:errorlint // net/http compares it so, too
 			panic(p)
 		} else if bad, ok := state.Unreadable(p); ok {
-			response, err = reply{}, c.timeout(bad)
+			response = reply{}
+			err = c.timeout(bad)
 		} else if p != nil {
 			c.srv.cfg.Log.Error("a handler panicked", "id", c.id, "route", c.route.Name, "panic", fmt.Sprint(p), "stack", string(debug.Stack()))
-			response, err = reply{}, model.Errorf(model.Internal, "panic")
+			response = reply{}
+			err = model.Errorf(model.Internal, "panic")
 		}
 	}()
 	response, err = answer()

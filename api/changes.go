@@ -92,7 +92,8 @@ func (c *call) changeFilter() (f orchestrate.ChangeFilter, err error) {
 // withCause adds the request that caused a change, if the caller may see where it was done.
 func (at scope) withCause(c model.ChangeView) model.ChangeView {
 	if at.grants.role(c.From.EnvID, c.From.HostID).May(auth.Read) {
-		c.Cause, c.Request = c.From.Message, c.From.Request
+		c.Cause = c.From.Message
+		c.Request = c.From.Request
 	}
 	return c
 }

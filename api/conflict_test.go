@@ -117,7 +117,8 @@ func TestConcurrentRenames(t *testing.T) {
 func (s *site) renames(both func(a, b exchange) (int, int), noun, list, name, refers, field string) string {
 	s.t.Helper()
 	for i := range 5 {
-		a, b := fmt.Sprintf("%s-a%d", noun[:2], i), fmt.Sprintf("%s-b%d", noun[:2], i)
+		a := fmt.Sprintf("%s-a%d", noun[:2], i)
+		b := fmt.Sprintf("%s-b%d", noun[:2], i)
 		one, two := both(exchange{"PUT", list + name, `{"name": "` + a + `"}`, 0, ""}, exchange{"PUT", list + name, `{"name": "` + b + `"}`, 0, ""})
 		there := func(n string) bool { return s.raw("GET", list+n, "").status == 200 }
 		switch {

@@ -105,7 +105,8 @@ func showScreen(c *call, view *state.View, at scope) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	c.at, c.showsSecret = at, true
+	c.at = at
+	c.showsSecret = true
 	return reply{status: http.StatusOK, kind: "image/png", body: picture}, c.auditSecretRead(strings.Join(c.segs, "/"))
 }
 
@@ -159,7 +160,8 @@ func relayVNC(c *call, view *state.View, at scope) (any, error) {
 	if !wantsWebSocket(c.req) { // last, since browsers do not show a page why a WebSocket was refused
 		return nil, c.upgradeRequired("noVNC")
 	}
-	c.at, c.showsSecret = at, true
+	c.at = at
+	c.showsSecret = true
 	if err := c.auditSecretRead(strings.Join(c.segs, "/")); err != nil {
 		return nil, err
 	}
@@ -175,9 +177,11 @@ func relayVNC(c *call, view *state.View, at scope) (any, error) {
 	wg.Go(func() { relay(machine, viewer) })
 	wg.Go(func() { relay(viewer, machine) })
 	wg.Go(func() { keepOpen(ctx, socket) })
-	code, reason := websocket.StatusNormalClosure, "the console was closed"
+	code := websocket.StatusNormalClosure
+	reason := "the console was closed"
 	if c.waitForRevocation(ctx, view, i.ID) {
-		code, reason = websocket.StatusPolicyViolation, "you may no longer use this console"
+		code = websocket.StatusPolicyViolation
+		reason = "you may no longer use this console"
 	}
 	_ = machine.Close()            // first: nothing may pass while the viewer delays the closing handshake
 	_ = socket.Close(code, reason) // the viewer may be gone

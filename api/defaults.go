@@ -23,7 +23,8 @@ func createPlatform(c *call, tx *state.Tx, at scope, doc model.Platform) (*model
 			doc.Settings = append(doc.Settings, s)
 		}
 	}
-	doc.Parameters, doc.Files = withParameters(doc.Parameters, parameters), withFiles(doc.Files, files)
+	doc.Parameters = withParameters(doc.Parameters, parameters)
+	doc.Files = withFiles(doc.Files, files)
 	row, err := orchestrate.CreatePlatform(tx, at.org.ID, doc)
 	if err != nil {
 		return nil, err
@@ -42,7 +43,8 @@ func createDistribution(c *call, tx *state.Tx, at scope, doc model.Distribution)
 	}
 	content, parameters := answerfiles.Of(flavor.Name)
 	files := map[string][]byte{answerFileName(flavor, doc.Settings): content}
-	doc.Parameters, doc.Files = withParameters(doc.Parameters, parameters), withFiles(doc.Files, files)
+	doc.Parameters = withParameters(doc.Parameters, parameters)
+	doc.Files = withFiles(doc.Files, files)
 	row, err := orchestrate.CreateDistribution(tx, at.org.ID, doc, flavor.Name)
 	if err != nil {
 		return nil, err

@@ -25,7 +25,8 @@ func (c *call) writeOrMark(tx *state.Tx, at scope, mark bool) (any, error) {
 	if !mark && !orchestrate.DeletesInBackground(tx.Before(), at.org.ID, envID) {
 		return c.endpoint.write(c, tx, at)
 	}
-	if c.waitFor = envID; c.waitFor == "" {
+	c.waitFor = envID
+	if c.waitFor == "" {
 		c.waitFor = at.org.ID
 	}
 	return nil, c.endpoint.markDeleted(c, tx, at)

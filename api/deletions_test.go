@@ -257,12 +257,13 @@ func TestDeleteOrganizationInBackground(t *testing.T) {
 		t.Errorf("%d %s", a.status, a.body)
 	}
 	s.waitDeleted()
-	if err := state.Rows(s.db.Local(), func(r state.RawRow) error {
+	err := state.Rows(s.db.Local(), func(r state.RawRow) error {
 		if !strings.HasPrefix(r.Table, "_") && r.Table != "usage" && strings.Contains(fmt.Sprint(r.Key, r.Ranges, string(r.Value)), org) || r.Table == "_datakey" && r.Key == org {
 			t.Errorf("a row of %s is left: %s %v %s", r.Table, r.Key, r.Ranges, r.Value)
 		}
 		return nil
-	}); err != nil {
+	})
+	if err != nil {
 		t.Fatal(err)
 	}
 	want := map[string]int{"organization": 1, "environment": 1, "host": 3, "orgkey": 1, "group": 1}

@@ -105,7 +105,8 @@ func queryView(c *call, r *state.View, at scope) (any, error) {
 			}
 		}
 	})
-	if c.at = at; c.showsSecret { // also after an error, which may quote documents
+	c.at = at
+	if c.showsSecret { // also after an error, which may quote documents
 		if err := c.auditSecretRead(strings.Join(c.segs, "/")); err != nil {
 			return nil, err
 		}
@@ -171,7 +172,8 @@ func (c *call) systemRecord(r state.Reader, at scope, h *model.HostRow) (doc vie
 		if content, ok := state.Content(r, h.OrgID, d.Latest.Digest); ok {
 			doc.Fields[d.Command] = content
 		}
-		if meta["updated_at"] = d.Checked.At.UTC().Format(time.RFC3339); d.Error != "" {
+		meta["updated_at"] = d.Checked.At.UTC().Format(time.RFC3339)
+		if d.Error != "" {
 			meta["last_error"] = map[string]any{"timestamp": meta["updated_at"], "message": d.Error}
 		}
 	}

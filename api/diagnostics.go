@@ -41,7 +41,8 @@ func setLogLevel(c *call, _ *state.View, cl Cluster, doc spec.LogLevelRequest) (
 	}
 	c.summary = "set the log level to " + doc.Level + " for " + d.String()
 	if doc.Level == "reset" {
-		if c.summary = "reset the log level"; doc.For != "" {
+		c.summary = "reset the log level"
+		if doc.For != "" {
 			return nil, model.Errorf(model.Invalid, "for: a reset does not end: leave the time out")
 		}
 	}

@@ -30,8 +30,10 @@ type Discovery interface {
 }
 
 func discoveryEndpoints() map[string]endpoint {
-	accept, reject := changing(auth.Manage, noSecrets, withBody(acceptMachines)), changing(auth.Manage, noSecrets, withBody(rejectMachines))
-	accept.prepare, reject.prepare = fetchCandidates, fetchCandidates
+	accept := changing(auth.Manage, noSecrets, withBody(acceptMachines))
+	reject := changing(auth.Manage, noSecrets, withBody(rejectMachines))
+	accept.prepare = fetchCandidates
+	reject.prepare = fetchCandidates
 	all := map[string]endpoint{
 		"discovery.show":   reading(auth.Manage, noSecrets, func(c *call, r state.Reader, at scope) (any, error) { return c.discovery(r, at), nil }),
 		"discovery.update": changing(auth.Manage, noSecrets, withBody(updateDiscovery)),
@@ -52,7 +54,8 @@ func (c *call) discovery(r state.Reader, at scope) spec.Discovery {
 	if !ok {
 		return doc
 	}
-	doc.Enabled, doc.Rejected = d.On(), notNil(d.Rejected)
+	doc.Enabled = d.On()
+	doc.Rejected = notNil(d.Rejected)
 	for _, network := range d.AutoAccept {
 		doc.AutoAccept = append(doc.AutoAccept, network.String())
 	}
@@ -221,7 +224,8 @@ func acceptMachines(c *call, tx *state.Tx, at scope, doc spec.AcceptRequest) (an
 			return nil, err
 		}
 		h, _ := state.Get[model.HostRow](tx, a.HostID)
-		hosts, out.Machines = append(hosts, h), append(out.Machines, spec.Decision{Code: m.Code, Host: h.Name})
+		hosts = append(hosts, h)
+		out.Machines = append(out.Machines, spec.Decision{Code: m.Code, Host: h.Name})
 	}
 	return out, at.checkMayGiveMachines(tx, hosts)
 }

@@ -110,7 +110,8 @@ func TestPendingMachinesAreSelectedAcceptedAndRejected(t *testing.T) {
 			t.Errorf("%q selects %q, want %q", q, got, want)
 		}
 	}
-	accept, reject := devDiscovery+"/_accept", devDiscovery+"/_reject"
+	accept := devDiscovery + "/_accept"
+	reject := devDiscovery + "/_reject"
 	s.play([]exchange{
 		{"GET", inAcme + "/discovered/?q=app:web", "", 400, "no host yet"},
 		{"POST", accept, `{"codes": ["a1"]}`, 400, "not the code"},
@@ -168,7 +169,8 @@ func TestDiscoveryKeepsItsNameAfterRenameAndEndsWithItsEnvironment(t *testing.T)
 
 func TestAcceptedMachineGetsOnlySecretsThatThePersonMaySee(t *testing.T) {
 	t.Parallel()
-	s, dev := newDiscoverySite(t, "one", "two", "three"), inAcme+"/environments/Dev"
+	s := newDiscoverySite(t, "one", "two", "three")
+	dev := inAcme + "/environments/Dev"
 	s.play([]exchange{
 		{"POST", inAcme + "/roles/", `{"name": "vault", "q": "label.vault:yes", "settings": [` + secretToken + `]}`, 201, ""},
 		{"POST", dev + "/hosts/", `{"name": "safe", "labels": {"vault": "yes"}}`, 201, `"roles":["vault"]`},
@@ -180,7 +182,8 @@ func TestAcceptedMachineGetsOnlySecretsThatThePersonMaySee(t *testing.T) {
 	s.user("eve", model.GroupAdmin, "acme/Dev")
 	s.join("eve", model.GroupReadonly, "acme")
 	s.user("bob", model.GroupUsers, "acme")
-	eve, bob := []string{"Authorization", basicAuth("eve", "eve-password")}, []string{"Authorization", basicAuth("bob", "bob-password")}
+	eve := []string{"Authorization", basicAuth("eve", "eve-password")}
+	bob := []string{"Authorization", basicAuth("bob", "bob-password")}
 	try := func(e exchange) {
 		t.Helper()
 		if a := s.raw(e.method, e.path, e.body, eve...); a.status != e.status || !strings.Contains(a.body, e.want) || strings.Contains(a.body, "hunter2") {

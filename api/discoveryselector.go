@@ -70,7 +70,8 @@ func pendingParts(nodes []selector.Node, decisive bool) (pendingFilter, error) {
 }
 
 func pendingValue(key string, v selector.Value, have string) bool {
-	want, have := strings.ToLower(v.Text), strings.ToLower(have)
+	want := strings.ToLower(v.Text)
+	have = strings.ToLower(have)
 	if network, err := netip.ParsePrefix(want); err == nil && key == "address" {
 		address, _ := netip.ParseAddr(have) // no network contains the zero value
 		return network.Contains(address)

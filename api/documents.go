@@ -81,7 +81,9 @@ func (c *call) describeDocument(r state.Reader, at scope, h *model.HostRow, comm
 		DurationMS: v.DurationMS, ExitStatus: v.ExitStatus, Size: v.Size, Digest: v.Digest, Hidden: !c.seesOutput(r, at, h, command),
 	}
 	if d, _ := inventory.Get(r, h.ID, command); d != nil && d.Latest.Version == v.Version {
-		out.Checked, out.DurationMS, out.ExitStatus = d.Checked.At, d.Checked.DurationMS, d.Checked.ExitStatus
+		out.Checked = d.Checked.At
+		out.DurationMS = d.Checked.DurationMS
+		out.ExitStatus = d.Checked.ExitStatus
 		out.Error = c.commandError(command, d.Error, out.Hidden)
 	}
 	if out.Hidden {
@@ -119,7 +121,8 @@ func (c *call) readableDocument(r state.Reader, at scope, h *model.HostRow, when
 
 // valueAt returns the part of a document at a path, a list if there are several, or nil. "" and "." are the whole document.
 func valueAt(r state.Reader, h *model.HostRow, d spec.Document, path string) (json.RawMessage, error) {
-	if path = strings.TrimPrefix(path, "."); path == "" {
+	path = strings.TrimPrefix(path, ".")
+	if path == "" {
 		return inventory.Content(r, h.ID, d.Command, d.Version)
 	}
 	if d.Command == model.DocumentFacts {
@@ -219,7 +222,8 @@ func otherHost(r state.Reader, at scope, name string) (*model.HostRow, error) {
 	}
 	envName, hostName, qualified := strings.Cut(name, "/")
 	if !qualified {
-		envName, hostName = at.env.Name, name
+		envName = at.env.Name
+		hostName = name
 	}
 	if env, err := lookup.ByName[model.EnvironmentRow](r, at.org.ID, envName); err == nil {
 		if h, err := lookup.HostByName(r, at.org.ID, env.ID, hostName); err == nil && at.grants.role(env.ID, h.ID).May(auth.Read) {
@@ -237,7 +241,9 @@ func listDocuments(c *call, r state.Reader, at scope) (any, error) {
 		return nil, err
 	}
 	state.Admit(r, at.org.ID)
-	command, path, when := c.query.Get("command"), c.query.Get("path"), c.query.Get("at")
+	command := c.query.Get("command")
+	path := c.query.Get("path")
+	when := c.query.Get("at")
 	var items []spec.Document
 	size := 0
 	for _, h := range selected.Hosts {
@@ -262,7 +268,8 @@ func listDocuments(c *call, r state.Reader, at scope) (any, error) {
 					continue
 				}
 			}
-			items, size = append(items, item), size+len(item.Value)
+			items = append(items, item)
+			size = size + len(item.Value)
 		}
 		if err := c.checkListSize(len(items), size); err != nil {
 			return nil, err
@@ -296,7 +303,8 @@ func (c *call) packagesOf(r state.Reader, hostID, pattern string) (found []patch
 
 // listPackages lists which of the selected hosts have the packages that match a pattern.
 func listPackages(c *call, r state.Reader, at scope) (any, error) {
-	pattern, olderThan := cmp.Or(c.query.Get("name"), "*"), c.query.Get("older_than")
+	pattern := cmp.Or(c.query.Get("name"), "*")
+	olderThan := c.query.Get("older_than")
 	if _, err := path.Match(pattern, ""); err != nil || len(pattern) > 200 {
 		return nil, model.Errorf(model.Invalid, "name: give the name of a package, or a pattern like libssl*")
 	}

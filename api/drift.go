@@ -63,7 +63,8 @@ func (c *call) fileDiff(r state.Reader, at scope, app, file string, repair bool)
 
 // auditFileRead records that the caller has read a file of a machine.
 func (c *call) auditFileRead(at scope, path string) error {
-	c.at, c.showsSecret = at, true
+	c.at = at
+	c.showsSecret = true
 	object := strings.Join([]string{"organizations", at.org.Name, "environments", at.env.Name, "hosts", at.host.Name, "instance", "files"}, "/")
 	return c.auditSecretRead(object + path)
 }
@@ -78,7 +79,8 @@ func (c *call) addDrift(r state.Reader, at scope, p *model.Plan) {
 			continue
 		}
 		on := at
-		if on.env = env; !c.mayDiff(r, &on, h.Host) {
+		on.env = env
+		if !c.mayDiff(r, &on, h.Host) {
 			continue
 		}
 		behind := notApplied(document.Sync(r, on.host, c.sees(r, on)))
@@ -97,7 +99,8 @@ func (c *call) addDrift(r state.Reader, at scope, p *model.Plan) {
 					reads = maxDryRunReads // so that machines that do not answer delay the dry run only once
 					continue
 				}
-				t.Diff, t.Note = diff.Diff, diff.Note
+				t.Diff = diff.Diff
+				t.Note = diff.Note
 			}
 		}
 	}

@@ -38,12 +38,14 @@ func TestDryRunOfProvisioning(t *testing.T) {
 		}
 	}
 	s.user("eve", "readonly", "acme")
-	before, rows := s.db.Local().Index(), s.allRows()
+	before := s.db.Local().Index()
+	rows := s.allRows()
 	p := s.plan("POST", at+"new/instance/?dry_run=true", "{}")
 	if p.Count != 1 || len(p.Hosts) != 1 || p.Hosts[0].Host != "new" || len(p.Hosts[0].Machine) != 2 || len(p.Hosts[0].Changes) != 1 {
 		t.Fatalf("provisioning: %+v", p)
 	}
-	machine, change := p.Hosts[0].Machine, p.Hosts[0].Changes[0]
+	machine := p.Hosts[0].Machine
+	change := p.Hosts[0].Changes[0]
 	if m := machine[0]; m.Diff != "--- /dev/null\n+++ b/boot\n@@ -0,0 +1 @@\n+small ********\n" || m.Action != "render" || m.Description != "Render file boot of platform vms" {
 		t.Errorf("the platform's file: %+v", m)
 	}
@@ -107,7 +109,10 @@ func (warningPlatforms) CheckWrite(*state.Tx, bool) ([]string, error) {
 
 func TestDryRunHasTheWarningsOfAFakePlatform(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, func(c *api.Config) { c.Machines, c.Platforms = fakeMachines{}, warningPlatforms{} }).seed()
+	s := newSite(t, func(c *api.Config) {
+		c.Machines = fakeMachines{}
+		c.Platforms = warningPlatforms{}
+	}).seed()
 	s.machine("new", "")
 	a := s.raw("POST", inAcme+"/environments/Dev/hosts/new/instance/?dry_run=true", "{}")
 	if got := a.header.Get(spec.HeaderWarning); a.status != 200 || got != "no agent packages" {

@@ -107,7 +107,8 @@ func (p *planTester) step() int {
 
 // changes returns the changes of all hosts by id, in the format of a plan.
 func (p *planTester) changes() map[string]string {
-	out, view := map[string]string{}, p.db.Local()
+	out := map[string]string{}
+	view := p.db.Local()
 	for _, o := range state.List[model.OrganizationRow](view, model.AllOrganizations) {
 		for _, h := range state.List[model.HostRow](view, model.HostsOfOrganization(o.ID)) {
 			e, _ := state.Get[model.EnvironmentRow](view, h.EnvID())
@@ -150,8 +151,10 @@ func (p *planTester) settle() {
 			for i := range c.Tasks {
 				c.Tasks[i].Status = model.TaskOK
 			}
-			if last := &c.Tasks[len(c.Tasks)-1]; len(id)%2 == 0 && id[0]%3 == 0 {
-				last.Status, last.Error = model.TaskError, "failed"
+			last := &c.Tasks[len(c.Tasks)-1]
+			if len(id)%2 == 0 && id[0]%3 == 0 {
+				last.Status = model.TaskError
+				last.Error = "failed"
 			}
 			c.Done = true
 			if err := agents.PutChange(tx, c); err != nil {

@@ -74,7 +74,8 @@ func siteForEveryWrite(t *testing.T, change ...func(*api.Config)) (s *site, rout
 	seeded := s.seedInventory()
 	s.answer(s.startRun("web1"), "web1", "ps", "[]")
 	seeded["run"] = s.startRun("web1")
-	rollouts, runs := s.seedRollouts(), s.seedRuns()
+	rollouts := s.seedRollouts()
+	runs := s.seedRuns()
 	seeded["request"] = s.seedRequest()
 	for _, r := range spec.Routes() {
 		if !r.Built() || r.Name == "host.preview" || r.Name == "organizations.export" || r.Method == spec.GET && !strings.Contains(r.Name, ".link.") && r.Name != "links.show" {
@@ -93,8 +94,10 @@ func siteForEveryWrite(t *testing.T, change ...func(*api.Config)) (s *site, rout
 func TestDryRunOfEveryWriteChangesNothing(t *testing.T) {
 	t.Parallel()
 	s, routes := siteForEveryWrite(t)
-	before, rows := s.db.Local().Index(), s.allRows()
-	count, plans := len(routes), 0
+	before := s.db.Local().Index()
+	rows := s.allRows()
+	count := len(routes)
+	plans := 0
 	for _, r := range routes {
 		a := s.try(r)
 		var plan model.Plan
@@ -125,7 +128,8 @@ func (s *site) seedRollouts() map[string]string {
 	restart := func() string {
 		return s.raw("PUT", web1+"/applications/web/services/nginx/_restart", "").header.Get(spec.HeaderRollout)
 	}
-	paused, failed := restart(), restart()
+	paused := restart()
+	failed := restart()
 	edit := s.raw("PUT", web1+"/applications/web/settings/port", `{"value": "85"}`).header.Get(spec.HeaderRollout)
 	s.play([]exchange{{"PUT", inAcme + "/rollouts/" + paused + "/_pause", "", 200, ""}, {"PUT", web1 + "/_pause", `{"for": "1h"}`, 200, ""}})
 	s.update(func(tx *state.Tx) error {
@@ -188,14 +192,15 @@ func (s *site) tryWith(r spec.Route, query string) answer {
 func (s *site) allRows() []byte {
 	s.t.Helper()
 	var out bytes.Buffer
-	if err := state.Rows(s.db.Local(), func(r state.RawRow) error {
+	err := state.Rows(s.db.Local(), func(r state.RawRow) error {
 		if r.Table != "lastuse" {
 			out.WriteString(r.Table + " " + r.Key + " ")
 			out.Write(r.Value)
 			out.WriteByte('\n')
 		}
 		return nil
-	}); err != nil {
+	})
+	if err != nil {
 		s.t.Fatal(err)
 	}
 	return out.Bytes()

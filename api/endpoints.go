@@ -149,7 +149,9 @@ func (c *call) organization(r state.Reader, row *model.OrganizationRow) model.Or
 		doc.Environments = notNil(visible)
 	}
 	if !role.May(auth.Read) {
-		doc.Settings, doc.Description, doc.DriftRule = []model.Setting{}, "", model.DriftRule{}
+		doc.Settings = []model.Setting{}
+		doc.Description = ""
+		doc.DriftRule = model.DriftRule{}
 	}
 	return doc
 }
@@ -176,10 +178,14 @@ func environmentEndpoints() map[string]endpoint {
 		create: created(orchestrate.CreateEnvironment), update: updated(orchestrate.UpdateEnvironment),
 		remove: orchestrate.DeleteEnvironment, copying: auth.ReadSecret, clone: orchestrate.CloneEnvironment,
 	}.endpoints()
-	remove, clone := all["environments.delete"], all["environments.clone"]
-	remove.hostNeed, remove.markDeleted = auth.Operate, markEnvironmentDeleted
-	clone.hostNeed, clone.parentNeed = auth.ReadSecret, auth.Operate
-	all["environments.delete"], all["environments.clone"] = remove, clone
+	remove := all["environments.delete"]
+	clone := all["environments.clone"]
+	remove.hostNeed = auth.Operate
+	remove.markDeleted = markEnvironmentDeleted
+	clone.hostNeed = auth.ReadSecret
+	clone.parentNeed = auth.Operate
+	all["environments.delete"] = remove
+	all["environments.clone"] = clone
 	return all
 }
 
@@ -197,7 +203,9 @@ func environmentDoc(c *call, r state.Reader, at scope, row *model.EnvironmentRow
 		doc.Hosts = notNil(visible)
 	}
 	if !role.May(auth.Read) {
-		doc.Settings, doc.Description, doc.DriftRule = []model.Setting{}, "", model.DriftRule{}
+		doc.Settings = []model.Setting{}
+		doc.Description = ""
+		doc.DriftRule = model.DriftRule{}
 	}
 	return doc
 }

@@ -5,7 +5,8 @@ import "testing"
 func TestDriftModesAreInheritedValidatedAndKept(t *testing.T) {
 	t.Parallel()
 	w := newWaveSite(t, 2)
-	h, app := waveEnv+"/hosts/h01", inAcme+"/applications/web"
+	h := waveEnv + "/hosts/h01"
+	app := inAcme + "/applications/web"
 	effective := func(mode, from string) exchange {
 		return exchange{"GET", h + "/enforcement", "", 200, `packages/nginx","drift":"` + mode + `","driftAttempts":3,"driftWait":5,"from":"` + from}
 	}

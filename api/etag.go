@@ -52,7 +52,8 @@ func (c *call) hasCurrent(response reply) bool {
 // be (If-None-Match, mostly *). It compares with the response to a GET of the same path, with or without masked secrets (obfuscate) and
 // contents. The transaction reads it, so it still holds when the write is committed.
 func (c *call) checkConditions(tx *state.Tx) error {
-	want, unwanted := tags(c.req.Header, "If-Match"), tags(c.req.Header, "If-None-Match")
+	want := tags(c.req.Header, "If-Match")
+	unwanted := tags(c.req.Header, "If-None-Match")
 	if c.isRead() { // a GET that writes compares with its own response
 		unwanted = nil
 	}
@@ -71,7 +72,11 @@ func (c *call) checkConditions(tx *state.Tx) error {
 	}
 	for _, query := range queries {
 		got := *c
-		got.route, got.endpoint, got.params, got.query, got.body = route, end, params, query, nil
+		got.route = route
+		got.endpoint = end
+		got.params = params
+		got.query = query
+		got.body = nil
 		at, err := got.scope(tx)
 		if err != nil {
 			return err

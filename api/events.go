@@ -145,9 +145,11 @@ func (f *eventReader) read(view *state.View, ws *state.WatchSet) ([]spec.Event, 
 	} else {
 		ws.AddEvents(view)
 	}
-	after, skip := state.Version{Index: f.at.index, Pos: allEvents}, 0
+	after := state.Version{Index: f.at.index, Pos: allEvents}
+	skip := 0
 	if f.at.seen != allEvents {
-		after.Index, skip = max(f.at.index, 1)-1, int(f.at.seen)
+		after.Index = max(f.at.index, 1) - 1
+		skip = int(f.at.seen)
 	}
 	most := f.most + min(skip, maxEvents*16)
 	found, _, err := state.Events(view, after, most, match)
@@ -167,7 +169,8 @@ func (f *eventReader) number(view *state.View, found []state.Event, skip uint64,
 	for i := range found {
 		e := &found[i]
 		if e.Version.Index != here.index {
-			here.index, here.seen = e.Version.Index, 0
+			here.index = e.Version.Index
+			here.seen = 0
 		}
 		here.seen++
 		if here.index == f.at.index && here.seen <= skip {

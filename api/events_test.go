@@ -48,7 +48,8 @@ func TestEventPages(t *testing.T) {
 		after := ""
 		for range 100 {
 			l := s.do("GET", fmt.Sprintf("%s?limit=%d&after=%s", acmeEvents, limit, after), "").events(t)
-			got, after = append(got, l.Items...), l.Cursor
+			got = append(got, l.Items...)
+			after = l.Cursor
 			if l.Count == 0 {
 				break
 			}

@@ -154,7 +154,8 @@ func TestAnswerIsOfTheCommittedAttempt(t *testing.T) {
 func TestBulkWritesOfOtherKeysDoNotConflict(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()
-	ben, tries := s.user("ben", "users", "acme"), 0
+	ben := s.user("ben", "users", "acme")
+	tries := 0
 	write := func(c *client.Client, key string) {
 		op := client.Op{Name: "settings.bulk", Level: "environment", Params: map[string]string{"org": "acme", "env": "Dev"},
 			Query: map[string][]string{"no_delete": {"true"}}, Body: map[string]any{"newOrUpdatedSettings": []any{map[string]any{"key": key, "value": 1}}}}
@@ -165,7 +166,8 @@ func TestBulkWritesOfOtherKeysDoNotConflict(t *testing.T) {
 		if c.Actor != "ben" {
 			return
 		}
-		if tries++; tries == 1 {
+		tries++
+		if tries == 1 {
 			write(s.admin, "other")
 		}
 	})

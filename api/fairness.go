@@ -136,7 +136,8 @@ func (c *call) chargeAccount() error {
 		return nil
 	}
 	wait := c.srv.shares.accounts.Take(fmt.Sprint(c.caller.user.ID, c.route.Name, c.caller.session != nil), 1)
-	if c.rated = wait == 0; c.rated {
+	c.rated = wait == 0
+	if c.rated {
 		return nil
 	}
 	e := model.Errorf(model.Unavailable, "this account has sent this request too often; nothing was done: try again after the time in Retry-After")
@@ -175,7 +176,9 @@ func (c *call) delayError() {
 	if c.srv.shares.errors.Take(c.sender(), 1) == 0 {
 		return
 	}
-	c.body, c.tree, c.fetched = nil, nil, nil
+	c.body = nil
+	c.tree = nil
+	c.fetched = nil
 	c.endTurns()
 	select {
 	case <-time.After(errorDelay):

@@ -28,7 +28,8 @@ func (s *site) limited(change func(l *limits.Limits)) *site {
 	server := httptest.NewServer(a.Handler())
 	s.t.Cleanup(server.Close)
 	other := *s
-	other.url, other.server = server.URL+"/api", server
+	other.url = server.URL + "/api"
+	other.server = server
 	return other.remembered()
 }
 
@@ -58,7 +59,10 @@ func TestExpensiveRequestsNeedATurn(t *testing.T) {
 	s := newSite(t).seed()
 	s.call(s.admin, client.Op{Name: "host.applications.create", Params: host(), Body: map[string]any{"application": "web"}}, nil)
 	s.call(s.admin, client.Op{Name: "settings.create", Level: "organization", Params: map[string]string{"org": "acme"}, Body: map[string]any{"key": "port", "value": "81"}}, nil)
-	full := s.limited(func(l *limits.Limits) { l.Renderings, l.RequestsWaiting = 0, 0 })
+	full := s.limited(func(l *limits.Limits) {
+		l.Renderings = 0
+		l.RequestsWaiting = 0
+	})
 	for name, c := range map[string]struct{ method, path, body string }{
 		"a preview":                       {"POST", webHost + "/_preview", `{"template": "x"}`},
 		"a rendered file":                 {"GET", webHost + "/applications/web/files/site.conf", ""},
@@ -87,7 +91,11 @@ func TestRequestsOfOneCallerAreBounded(t *testing.T) {
 	s := newSite(t).seed()
 	s.user("other", "readonly", "acme")
 	s.call(s.admin, client.Op{Name: "webhooks.create", Params: map[string]string{"org": "acme"}, Body: map[string]any{"name": "slow", "serverName": "example.org"}}, nil)
-	few := s.limited(func(l *limits.Limits) { l.Requests, l.Watches, l.WebhookRuns = 20, 1, 2 })
+	few := s.limited(func(l *limits.Limits) {
+		l.Requests = 20
+		l.Watches = 1
+		l.WebhookRuns = 2
+	})
 	held := func(method, path string, headers ...string) {
 		t.Helper()
 		ctx, cancel := context.WithCancel(t.Context())

@@ -19,7 +19,8 @@ func TestFieldsOfEveryWrite(t *testing.T) {
 }
 
 func (w *hostileSite) tryFields(t *testing.T) {
-	statuses, mutants := map[int]int{}, 0
+	statuses := map[int]int{}
+	mutants := 0
 	untried := []string{"organizations.export", "host.preview"} // they only write an audit record
 	for i, r := range spec.Routes() {
 		if !r.Built() || takes(r) != "object" || strings.HasPrefix(r.Name, "cluster.") || slices.Contains(untried, r.Name) {

@@ -101,7 +101,8 @@ func TestFleetRoutesPassTheirParameters(t *testing.T) {
 	t.Parallel()
 	f := newSeededFleet(t, 10)
 	first := f.hosts("limit=3&sort=-address")
-	second, last := f.hosts("limit=3&sort=-address&cursor="+first.Cursor), f.hosts("offset=8&sort=-address")
+	second := f.hosts("limit=3&sort=-address&cursor=" + first.Cursor)
+	last := f.hosts("offset=8&sort=-address")
 	if got := string(lastDigits(slices.Concat(first.Items, second.Items, last.Items))); got != "98765410" || last.Cursor != "" {
 		t.Errorf("the pages have the hosts %s, and end with the cursor %q", got, last.Cursor)
 	}
@@ -139,7 +140,8 @@ func TestFleetRevealsNothingHidden(t *testing.T) {
 	f.write("PUT", seededPath(0), `{"labels": {"merger": "yes"}}`)
 	f.putDocument(4, "env", `{"PASSWORD": "s3cret"}`)
 	f.expect(map[string]string{"document.env:s3*": "4", "setting.tls_key:s3*": "!is secret", "setting.linked:s3*": ""})
-	outsider, blocked := f.member("olga", model.GroupReadonly, "acme/staging"), f.member("bert", model.GroupAuditors, "acme")
+	outsider := f.member("olga", model.GroupReadonly, "acme/staging")
+	blocked := f.member("bert", model.GroupAuditors, "acme")
 	f.join("bert", model.GroupNoAccess, "acme/prod")
 	outsider.expect(map[string]string{"setting.port:4711": "", "app:db": "!no application", "role:x": "!may not read"})
 	for _, caller := range []seededFleet{outsider, blocked} {

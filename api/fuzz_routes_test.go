@@ -40,8 +40,10 @@ func FuzzRoutes(f *testing.F) {
 	f.Add(uint16(1), "secret_only=True", "x", `{"name":"x","settings":[{"key":"k","value":{"a":[1e400]},"link":"organizations/acme/settings/k"}]}`, "gzip", "")
 	f.Fuzz(func(t *testing.T, n uint16, query, name, body, kind, from string) {
 		r := routes[int(n)%len(routes)]
-		s, two := *w.site, *w.twoOrganizations
-		s.t, two.site = t, &s
+		s := *w.site
+		two := *w.twoOrganizations
+		two.site = &s
+		s.t = t
 		w := &hostileSite{&two, w.admin}
 		path := w.path(r, func(key, v string) string {
 			if name != "" && strings.HasSuffix(r.Pattern, "{"+key+"}") {

@@ -86,7 +86,8 @@ func (c *call) checkGates(tx *state.Tx, at scope) error {
 		return err
 	}
 	if !at.mayInAll(v.Gated, auth.SeeName) {
-		if v.Notes = nil; v.Holds() {
+		v.Notes = nil
+		if v.Holds() {
 			v.Reasons = []string{"it must wait for the gates of an environment that its author may not see"}
 		}
 	}
@@ -95,9 +96,11 @@ func (c *call) checkGates(tx *state.Tx, at scope) error {
 		if later, err = model.ParseAt(c.query.Get(spec.ParamAt), tx.Now(), time.UTC); err != nil {
 			return err
 		}
-		v.Reasons, v.Notes = append(v.Reasons, "it is to run at "+model.FormatTime(later)), nil
+		v.Reasons = append(v.Reasons, "it is to run at "+model.FormatTime(later))
+		v.Notes = nil
 	}
-	c.gates.notes, c.gates.audited = slices.Concat(v.Reasons, v.Notes), ""
+	c.gates.notes = slices.Concat(v.Reasons, v.Notes)
+	c.gates.audited = ""
 	switch {
 	case tx.IsDryRun() && stored != nil:
 		return c.reviewWrite(tx)
@@ -243,7 +246,9 @@ func (c *call) storeOnce(tx *state.Tx, held *heldError) (reply, error) {
 	if err := cmp.Or(err, orchestrate.CheckQuota(tx)); err != nil {
 		return reply{}, err
 	}
-	c.rollout, c.showsSecret, c.summary = nil, false, "stored request "+stored.ID+", which has not run yet: "+stored.Description
+	c.rollout = nil
+	c.showsSecret = false
+	c.summary = "stored request " + stored.ID + ", which has not run yet: " + stored.Description
 	response, err := encode(http.StatusAccepted, c.describeRequest(tx.Untracked(), held.at, stored))
 	return response, cmp.Or(err, c.audit(tx, held.at, reply{}))
 }
@@ -272,7 +277,8 @@ func (c *call) reviewWrite(tx *state.Tx) (err error) {
 		if a := ro.Action; a != nil && (a.Argv != nil || a.Script != "") {
 			command := a.HostCommand
 			script, _ := state.Content(tx, ro.OrgID, a.Script) // there is none for a program
-			command.Script, c.gates.command = string(script), &command
+			c.gates.command = &command
+			command.Script = string(script)
 		}
 	}
 	c.gates.binding, err = gate.Binding(tx)

@@ -198,7 +198,8 @@ func TestRunsGoOnOnlyThroughTheGates(t *testing.T) {
 					g.Must(err)
 					g.Settle()
 				}
-				path, body := inAcme+"/"+procedure, ""
+				path := inAcme + "/" + procedure
+				body := ""
 				switch verb {
 				case "run":
 					path += "/_run"
@@ -208,7 +209,8 @@ func TestRunsGoOnOnlyThroughTheGates(t *testing.T) {
 					path += "/_resume"
 				default:
 					g.Failing = []string{"h01"}
-					path, body = g.startProcedure(path)+"/_restart", string(model.ToJSON(model.RestartRequest{SkipError: verb == "skip"}))
+					path = g.startProcedure(path) + "/_restart"
+					body = string(model.ToJSON(model.RestartRequest{SkipError: verb == "skip"}))
 					settle()
 					g.Failing = nil
 				}

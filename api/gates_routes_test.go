@@ -68,7 +68,9 @@ func (p *probe) note(tx *state.Tx) bool {
 func (p *probe) take(on bool) (tables []string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	tables, p.reached, p.on = p.reached, nil, on
+	tables = p.reached
+	p.reached = nil
+	p.on = on
 	return tables
 }
 
@@ -108,7 +110,9 @@ func (s *site) seedForGates() map[string]exchange {
 	s.update(func(tx *state.Tx) error {
 		i, _ := state.Get[model.InstanceRow](tx, acmeHost(tx, "stuck").ID)
 		work, _ := state.Edit[model.MachineWork](tx, i.ID)
-		stuck, work.Failed, work.Error = i.ID, true, "the platform is down"
+		stuck = i.ID
+		work.Failed = true
+		work.Error = "the platform is down"
 		failed, _ := agents.EditChange(tx, agents.FirstOpen(tx, acmeHost(tx, "running").ID).ID)
 		agents.EndPending(failed, "it has failed", false)
 		updates := fmt.Appendf(nil, `{"refreshed": %q, "packages": [{"name": "editor", "installed": "1", "offered": "2"}]}`, tx.Now().Format(time.RFC3339))
@@ -165,7 +169,8 @@ func TestNoRouteGoesAroundAGate(t *testing.T) {
 		covered := slices.ContainsFunc(hosts, func(host string) bool {
 			onHost := r
 			onHost.Pattern = strings.Replace(r.Pattern, "{host}", host, 1)
-			if a = send(onHost); len(p.take(true)) > 0 {
+			a = send(onHost)
+			if len(p.take(true)) > 0 {
 				changing = append(changing, onHost)
 			}
 			return strings.Contains(a.body, probed)

@@ -174,7 +174,8 @@ func TestScheduledRequestRunsOnceWithTheRightsOfThatTime(t *testing.T) {
 	g := newGatedSite(t, 2, `{}`)
 	at := "at=" + url.QueryEscape(g.db.Now().Add(time.Hour).Format(time.RFC3339))
 	handler := "/applications/web/handler/reload/_run?" + at
-	once, lost := g.store("ann", "PUT", waveEnv+"/hosts/h00"+handler, "", "to run at"), g.store("bob", "PUT", waveEnv+"/hosts/h01"+handler, "", "")
+	once := g.store("ann", "PUT", waveEnv+"/hosts/h00"+handler, "", "to run at")
+	lost := g.store("bob", "PUT", waveEnv+"/hosts/h01"+handler, "", "")
 	body, kind := form("file", "s3cret ${port}")
 	a := g.raw("POST", inAcme+"/applications/web/files/site.conf/content?"+at, body, "Content-Type", kind, "Prefer", spec.PreferAsync)
 	_, err := state.Inspect(bytes.NewReader(g.db.Save(t)), func(r state.RawRow) error {

@@ -132,7 +132,8 @@ func (w *hostileSite) send(method, path, body string, headers ...string) *httpte
 	headers = append(headers, w.admin.headers...)
 	for i := 0; i < len(headers); i += 2 {
 		if headers[i] == "Content-Length" {
-			r.ContentLength, r.Body = -1, io.NopCloser(strings.NewReader(body))
+			r.ContentLength = -1
+			r.Body = io.NopCloser(strings.NewReader(body))
 			continue
 		}
 		r.Header.Set(headers[i], headers[i+1])
@@ -153,7 +154,8 @@ func problem(a *httptest.ResponseRecorder) string {
 
 // unchanged returns a function that fails the test if anything was written since.
 func (w *hostileSite) unchanged(what string) func() {
-	index, rows := w.db.Local().Index(), w.rowsLeft()
+	index := w.db.Local().Index()
+	rows := w.rowsLeft()
 	return func() {
 		w.t.Helper()
 		if now := w.db.Local().Index(); now != index {
@@ -192,7 +194,8 @@ func (w *hostileSite) bodies(t *testing.T) {
 				continue
 			}
 			if r.Name == "trees.content.set" && c.status == 413 { // an archive may be larger than a file
-				c.status, c.want = 400, "not a complete tar"
+				c.status = 400
+				c.want = "not a complete tar"
 			}
 			a := w.send(r.Method, path, c.body, c.headers...)
 			sent[takes(r)]++
@@ -236,9 +239,11 @@ func (w *hostileSite) names(t *testing.T) {
 					}
 					return v
 				})
-				body, headers := anyBody, []string(nil)
+				body := anyBody
+				headers := []string(nil)
 				if takes(r) == "form" {
-					body, headers = anyUpload, []string{"Content-Type", "multipart/form-data; boundary=B"}
+					body = anyUpload
+					headers = []string{"Content-Type", "multipart/form-data; boundary=B"}
 				}
 				a := w.send(r.Method, path, body, headers...)
 				statuses[a.Code]++

@@ -73,7 +73,8 @@ func (c *call) mayMove(r state.Reader, at scope) error {
 func (at scope) mayMoveTo(r state.Reader, h *model.HostRow, to string) error {
 	var role, after auth.Role
 	if env, err := lookup.ByName[model.EnvironmentRow](r, at.org.ID, to); err == nil {
-		role, after = at.grants.role(env.ID, ""), at.grants.role(env.ID, h.ID)
+		role = at.grants.role(env.ID, "")
+		after = at.grants.role(env.ID, h.ID)
 	}
 	switch {
 	case !role.May(auth.SeeName):
@@ -113,7 +114,8 @@ func contextEndpoints() map[string]endpoint {
 		}),
 		"host.applications.delete": acting(auth.Operate, noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
 			t := c.trigger()
-			if t.Purge = c.flag("purge", false); c.query.Has("purge") && t.Purge != c.flag("purge", true) {
+			t.Purge = c.flag("purge", false)
+			if c.query.Has("purge") && t.Purge != c.flag("purge", true) {
 				return nil, model.Errorf(model.Invalid, "purge: give true or false, not %.40q; nothing was done", c.query.Get("purge"))
 			}
 			return nil, orchestrate.UninstallApplication(tx, at.org.ID, at.host.ID, c.params["app"], t)

@@ -130,9 +130,11 @@ func (c *call) replay(r state.Reader, k *idempotencyKey) (reply, bool, error) {
 			return reply{}, true, err
 		}
 		kind, body, _ := bytes.Cut(plain, []byte{0})
-		response.kind, response.body = string(kind), body
+		response.kind = string(kind)
+		response.body = body
 	}
-	k.replayed, k.rollout = true, row.Rollout
+	k.replayed = true
+	k.rollout = row.Rollout
 	return response, true, nil
 }
 
@@ -181,7 +183,8 @@ func (k *idempotencyKey) rights(r state.Reader, who caller, orgID string) string
 		}
 		return k.digest("site", fmt.Sprint(admin))
 	}
-	texts, groups := []string{orgID}, who.grantsOf(r, orgID).groups
+	texts := []string{orgID}
+	groups := who.grantsOf(r, orgID).groups
 	for _, id := range slices.Sorted(maps.Keys(groups)) {
 		texts = append(texts, id, fmt.Sprintf("%q", slices.Sorted(slices.Values(groups[id]))))
 	}

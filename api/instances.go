@@ -177,7 +177,8 @@ func showConsole(c *call, r state.Reader, at scope) (any, error) {
 			return nil, err
 		} else if err != nil {
 			c.srv.cfg.Log.Warn("a driver did not give the console", "id", c.id, "error", err)
-			host, port = "", ""
+			host = ""
+			port = ""
 		}
 	}
 	return spec.VNCAddress{Hostname: host, Port: port}, nil

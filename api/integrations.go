@@ -103,11 +103,13 @@ func showAnsibleInventory(c *call, r state.Reader, at scope) (any, error) {
 		name := spec.JoinSSHName(h.Summary.Environment, h.Summary.Name)
 		hostvars[name] = ansibleVariables(at.org.Name, &h.Summary)
 		for _, g := range groupsOf(&h.Summary) {
-			group, term := notInGroupName.ReplaceAllString(g.key+"_"+g.value, "_"), model.Term(g.key, g.value)
+			group := notInGroupName.ReplaceAllString(g.key+"_"+g.value, "_")
+			term := model.Term(g.key, g.value)
 			if other, ok := terms[group]; ok && other != term {
 				return nil, model.Errorf(model.Conflict, "%s and %s would both be Ansible's group %s: rename one, or exclude it in q", other, term, group)
 			}
-			terms[group], inventory[group] = term, spec.AnsibleGroup{Hosts: append(inventory[group].Hosts, name)}
+			terms[group] = term
+			inventory[group] = spec.AnsibleGroup{Hosts: append(inventory[group].Hosts, name)}
 		}
 	}
 	return inventory, nil
@@ -128,7 +130,8 @@ func groupsOf(h *model.HostSummary) []groupTerm {
 }
 
 func ansibleVariables(org string, h *model.HostSummary) map[string]any {
-	applications, labels := []any{}, map[string]any{}
+	applications := []any{}
+	labels := map[string]any{}
 	for _, app := range h.Applications {
 		applications = append(applications, ansibleLiteral(app))
 	}

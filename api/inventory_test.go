@@ -62,7 +62,8 @@ func (s *site) seedInventory() names {
 
 func TestInventoryRoutes(t *testing.T) {
 	t.Parallel()
-	s, o := newSite(t).seed(), "/organizations/acme"
+	s := newSite(t).seed()
+	o := "/organizations/acme"
 	run := s.seedInventory()["run"]
 	s.enrolledHost("acme", "Dev", "db1")
 	s.answer("", "web1", "packages", `{"curl":"7.9","old":"1"}`)
@@ -99,10 +100,12 @@ func TestInventoryRoutes(t *testing.T) {
 
 func TestInventoryShowsOnlyWhatCallerMaySee(t *testing.T) {
 	t.Parallel()
-	w, o := newHostileSite(t), "/organizations/acme"
+	w := newHostileSite(t)
+	o := "/organizations/acme"
 	w.hideSecrets()
 	w.enrolledHost("acme", "Side", "hidden1")
-	run, other := w.startRun("web1", "hidden1"), w.startRun("hidden1")
+	run := w.startRun("web1", "hidden1")
+	other := w.startRun("hidden1")
 	w.answer(run, "web1", "ps", `["s3cret"]`)
 	w.answer(run, "hidden1", "ps", `["elsewhere"]`)
 	w.answer("", "web1", "packages", `{}`)
@@ -122,7 +125,8 @@ func TestInventoryShowsOnlyWhatCallerMaySee(t *testing.T) {
 		o + "/hosts/?q=document.ps.0:s3*":                              "web1",
 		web1 + "/inventory/documents/packages/diff?other=Side/hidden1": "elsewhere",
 	} {
-		admin, dev := w.raw("GET", path, "").body, w.raw("GET", path, "", "Authorization", basicAuth("dev", callerPassword)).body
+		admin := w.raw("GET", path, "").body
+		dev := w.raw("GET", path, "", "Authorization", basicAuth("dev", callerPassword)).body
 		for word := range strings.FieldsSeq(hidden) {
 			if !strings.Contains(admin, word) || strings.Contains(dev, word) {
 				t.Errorf("%s: only the administrator must see %q:\n%s\n%s", path, word, admin, dev)

@@ -51,7 +51,8 @@ func TestInvitationRevealsNothingUntilAccepted(t *testing.T) {
 		return strings.Join(parts, "")
 	}
 	invite("somebody") // so that the other two find the same
-	known, unknown := versions(invite("evelyn")), versions(invite("nobody"))
+	known := versions(invite("evelyn"))
+	unknown := versions(invite("nobody"))
 	if strings.ReplaceAll(known, "evelyn", "nobody") != unknown {
 		t.Errorf("a user:\n%s\na name that nobody has:\n%s", known, unknown)
 	}

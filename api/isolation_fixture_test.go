@@ -71,7 +71,8 @@ func newTwoOrganizations(t testing.TB) *twoOrganizations {
 	s.play([]exchange{{"POST", "/organizations/acme/jobs/", `{"name": "nightly", "action": "STOP_HOST", "input": "organizations/acme/environments/Dev/hosts/web1"}`, 201, ""}})
 	s.play([]exchange{{"POST", copies, `{"published": "node-exporter"}`, 201, ""}})
 	maps.Copy(w.acme, s.seedRuns())
-	w.acme["request"], w.ours["request"] = s.seedRequest(), "-"
+	w.acme["request"] = s.seedRequest()
+	w.ours["request"] = "-"
 	w.seedRival()
 	maps.Copy(w.acme, s.seedInventory())
 	maps.Copy(w.acme, s.seedSession())
@@ -250,7 +251,8 @@ func (w *twoOrganizations) identities() {
 	}
 	w.acme["account.sessions.delete:id"] = session.UUID
 	w.acme["enrolltokens.delete:id"] = token.ID
-	w.acme["invitations.confirm:id"], w.acme["invitations.delete:id"] = invited.Items[0].UUID, invited.Items[0].UUID
+	w.acme["invitations.confirm:id"] = invited.Items[0].UUID
+	w.acme["invitations.delete:id"] = invited.Items[0].UUID
 }
 
 // settle lets each caller log in, and waits until the uses of keys and sessions are stored, so that later requests do not write them.

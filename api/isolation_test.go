@@ -56,7 +56,8 @@ type pair struct {
 
 // dry returns the pair as dry runs.
 func (p pair) dry() pair {
-	p.there, p.absent = p.there+"?dry_run=true", p.absent+"?dry_run=true"
+	p.there = p.there + "?dry_run=true"
+	p.absent = p.absent + "?dry_run=true"
 	return p
 }
 
@@ -197,7 +198,9 @@ func (w *twoOrganizations) tryIsolation(t *testing.T) {
 
 func (w *twoOrganizations) everyRoute(t *testing.T) {
 	before := w.db.Local().Index()
-	asked, tried, known := 0, 0, 0
+	asked := 0
+	tried := 0
+	known := 0
 	for i, r := range spec.Routes() {
 		for j, p := range w.callers {
 			if knows(p, r) != "" {
@@ -253,8 +256,10 @@ func (w *twoOrganizations) askRoute(p testCaller, r spec.Route, path string) *ht
 // compare sends both requests of a pair.
 func (w *twoOrganizations) compare(r spec.Route, p testCaller, ask pair) {
 	w.t.Helper()
-	there, gone := w.askRoute(p, r, ask.there), w.askRoute(p, r, ask.absent)
-	a, b := seen(there, ask.name), seen(gone, ask.name)
+	there := w.askRoute(p, r, ask.there)
+	gone := w.askRoute(p, r, ask.absent)
+	a := seen(there, ask.name)
+	b := seen(gone, ask.name)
 	if !hidden(p, r, there.Code) || a != b {
 		w.t.Errorf("%s %s as %s:\n%s\nfor what is absent, %s:\n%s", r.Method, ask.there, p.role, a, ask.absent, b)
 	}
@@ -336,7 +341,9 @@ func (w *twoOrganizations) references(t *testing.T) {
 	} {
 		there := w.ask(eve, c.method, c.path, fmt.Sprintf(c.body, c.name))
 		gone := w.ask(eve, c.method, c.path, fmt.Sprintf(c.body, absent(c.name)))
-		if a, b := seen(there, c.name), seen(gone, c.name); a != b {
+		a := seen(there, c.name)
+		b := seen(gone, c.name)
+		if a != b {
 			t.Errorf("%s %s with %s:\n%s\nfor what is absent:\n%s", c.method, c.path, c.body, a, b)
 		} else if there.Code < 400 {
 			t.Errorf("%s %s with %s: %d %s", c.method, c.path, c.body, there.Code, there.Body)

@@ -157,7 +157,8 @@ func showSchedule(c *call, v *state.View, _ scope) (any, error) {
 	}
 	runs := []string{}
 	for job.LastRun = v.Now(); len(runs) < 5; {
-		if job.LastRun = job.NextRun(job.LastRun); job.LastRun.IsZero() {
+		job.LastRun = job.NextRun(job.LastRun)
+		if job.LastRun.IsZero() {
 			break
 		}
 		runs = append(runs, model.FormatTime(job.LastRun))

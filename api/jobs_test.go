@@ -44,7 +44,8 @@ func TestJobsDoNotExtendRights(t *testing.T) {
 	}
 	make("hidden", "web1")
 	make("absent", "web9")
-	hidden, absent := s.raw("PUT", inAcme+"/jobs/hidden/_run", "", ben...), s.raw("PUT", inAcme+"/jobs/absent/_run", "", ben...)
+	hidden := s.raw("PUT", inAcme+"/jobs/hidden/_run", "", ben...)
+	absent := s.raw("PUT", inAcme+"/jobs/absent/_run", "", ben...)
 	if hidden.status != http.StatusConflict || strings.NewReplacer("web1", "web9", "hidden", "absent").Replace(hidden.errors(t)) != absent.errors(t) {
 		t.Errorf("a hidden host: %d %s; an absent one: %s", hidden.status, hidden.body, absent.body)
 	}

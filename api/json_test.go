@@ -11,7 +11,8 @@ func TestHostileInput(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()
 	h := "/organizations/acme/environments/Dev/hosts/web1"
-	files, apps := "/organizations/acme/applications/web/files/", "/organizations/acme/applications/"
+	files := "/organizations/acme/applications/web/files/"
+	apps := "/organizations/acme/applications/"
 	before := s.db.Local().Index()
 	for _, c := range []struct {
 		name, method, path, body string

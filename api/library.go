@@ -149,7 +149,8 @@ func pullFromLibrary(c *call, tx *state.Tx, at scope, pull spec.Pull) (any, erro
 	if err != nil {
 		return nil, err
 	}
-	doc.Name, doc.DriftRule = row.Name, row.Document.DriftRule
+	doc.Name = row.Name
+	doc.DriftRule = row.Document.DriftRule
 	if row, err = orchestrate.WriteApplication(tx, at.org.ID, row.ID, model.ToJSON(doc), orchestrate.Trigger{Handlers: true}); err != nil {
 		return nil, err
 	}

@@ -63,7 +63,8 @@ func TestPullReplacesAnOutdatedCopyAndRefusesAnEditedOne(t *testing.T) {
 func TestOnlyDesignersOfTheOrganizationAddFromTheLibrary(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()
-	ctx, exporter := t.Context(), model.ApplicationContext{Application: "node-exporter"}
+	ctx := t.Context()
+	exporter := model.ApplicationContext{Application: "node-exporter"}
 	operator := s.user("operator", "", "")
 	s.play([]exchange{
 		{"PUT", web1 + "/groups/admin", `{"users": [{"username": "operator"}]}`, 200, ""},

@@ -104,7 +104,9 @@ func useLink(c *call, _ *state.View, _ scope) (any, error) {
 			return err
 		}
 		rec := c.record(scope{}, "hosts/"+host.Name+"/files/"+link.File+" (address made by "+link.Actor+")")
-		rec.EnvID, rec.HostID, rec.Read = host.EnvID(), host.ID, true
+		rec.EnvID = host.EnvID()
+		rec.HostID = host.ID
+		rec.Read = true
 		return notify.Audit(tx, link.OrgID, rec)
 	})
 	c.committed = err == nil

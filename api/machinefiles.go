@@ -110,7 +110,8 @@ func showMachineFile(c *call, view *state.View, at scope) (any, error) {
 	if err := c.stillAllowed(at); err != nil {
 		return nil, err
 	}
-	c.at, c.showsSecret = at, true
+	c.at = at
+	c.showsSecret = true
 	if err := c.auditSecretRead(strings.Join(c.segs, "/") + name); err != nil {
 		return nil, err
 	}

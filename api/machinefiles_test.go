@@ -60,7 +60,8 @@ func (f *fakeAgents) Preview(_ context.Context, _ string, tasks []model.Task) ([
 	f.asked++
 	out := make([]api.Prediction, len(tasks))
 	for i := range out {
-		out[i].Effect, out[i].Detail = "removed", f.why
+		out[i].Effect = "removed"
+		out[i].Detail = f.why
 	}
 	return out, f.err
 }

@@ -101,7 +101,10 @@ func (fakeMachines) Orphan(_ context.Context, _ state.Reader, p *model.PlatformR
 	return model.InstanceRow{ID: id, PlatformID: p.ID, Handle: id, State: model.InstanceRunning}, nil
 }
 
-func withMachines(c *api.Config) { c.Machines, c.Platforms = fakeMachines{}, fakeMachines{} }
+func withMachines(c *api.Config) {
+	c.Machines = fakeMachines{}
+	c.Platforms = fakeMachines{}
+}
 
 // machine creates a host on platform "vms" of class "sim", whose machine is in a state.
 func (s *site) machine(name string, st model.InstanceState) {
@@ -129,7 +132,8 @@ func (s *site) machine(name string, st model.InstanceState) {
 			return err
 		}
 		i, _ := state.Edit[model.InstanceRow](tx, h.ID)
-		i.Provisioning, i.State = false, st
+		i.Provisioning = false
+		i.State = st
 		state.Delete[model.MachineWork](tx, i.ID)
 		return state.Put(tx, i)
 	})
@@ -226,9 +230,11 @@ func TestInstancesRefuse(t *testing.T) {
 func TestMachineToken(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, withMachines).seed().seedMachines()
-	at, machine := inAcme+"/environments/Dev/hosts/new/instance/", inAcme+"/environments/Dev/hosts/new/machine/"
+	at := inAcme + "/environments/Dev/hosts/new/instance/"
+	machine := inAcme + "/environments/Dev/hosts/new/machine/"
 	s.play([]exchange{{"POST", at, "{}", 201, ""}})
-	first, second := s.raw("POST", machine+"token", ""), s.raw("POST", machine+"token", "")
+	first := s.raw("POST", machine+"token", "")
+	second := s.raw("POST", machine+"token", "")
 	if first.status != 200 || !strings.Contains(first.body, `"token":"muster-enroll-1.of-`) || first.body != second.body {
 		t.Errorf("the token: %d %s, then %s", first.status, first.body, second.body)
 	}

@@ -11,7 +11,8 @@ const secretToken = `{"key": "token", "value": "hunter2", "schema": {"secret": t
 
 func TestJoiningRoleWithSecretsNeedsRightToSeeThem(t *testing.T) {
 	t.Parallel()
-	s, dev := newSite(t).seed(), inAcme+"/environments/Dev"
+	s := newSite(t).seed()
+	dev := inAcme + "/environments/Dev"
 	s.play([]exchange{
 		{"POST", inAcme + "/roles/", `{"name": "vault", "q": "label.vault:yes", "settings": [` + secretToken + `]}`, 201, ""},
 		{"POST", inAcme + "/roles/", `{"name": "plain", "q": "label.plain:yes", "settings": [{"key": "color", "value": "red"}]}`, 201, ""},
@@ -62,7 +63,8 @@ func TestSecretThatComesLaterIsRefusedForRoleOfNames(t *testing.T) {
 
 func TestSettingsOfRoleNeedRightsEverywhere(t *testing.T) {
 	t.Parallel()
-	s, role := newSite(t).seed(), inAcme+"/roles/all"
+	s := newSite(t).seed()
+	role := inAcme + "/roles/all"
 	s.play([]exchange{{"POST", inAcme + "/roles/", `{"name": "all", "q": "env:Dev", "settings": [{"key": "a", "value": 1}, {"key": "b", "value": 1}]}`, 201, ""}})
 	s.user("ann", model.GroupUsers, "acme")
 	s.join("ann", model.GroupReadonly, "acme/Dev")

@@ -23,7 +23,8 @@ func organizationMetrics(c *call, r state.Reader, at scope) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	environments, open := map[string]model.StatusCounts{}, 0
+	environments := map[string]model.StatusCounts{}
+	open := 0
 	for _, h := range visible.Hosts {
 		if environments[h.Summary.Environment] == nil {
 			environments[h.Summary.Environment] = model.StatusCounts{}

@@ -26,7 +26,8 @@ func (f seededFleet) gauge(org, prefix string) (sum, series int) {
 	}
 	for _, m := range regexp.MustCompile(`(?m)^`+regexp.QuoteMeta(prefix)+`.* (\d+)$`).FindAllStringSubmatch(a.body, -1) {
 		n, _ := strconv.Atoi(m[1])
-		sum, series = sum+n, series+1
+		sum = sum + n
+		series = series + 1
 	}
 	return sum, series
 }
@@ -60,7 +61,8 @@ func TestOrganizationMetricsCountWhatTheCallerMaySee(t *testing.T) {
 	}
 	f.expectGauges("acme", want)
 
-	outsider, blocked := f.member("olga", model.GroupReadonly, "acme/staging"), f.member("bert", model.GroupAuditors, "acme")
+	outsider := f.member("olga", model.GroupReadonly, "acme/staging")
+	blocked := f.member("bert", model.GroupAuditors, "acme")
 	f.join("bert", model.GroupNoAccess, "acme/prod")
 	for _, caller := range []seededFleet{outsider, blocked} {
 		caller.expectGauges("acme", map[string]int{"muster_hosts": 2, `muster_hosts{environment="prod"`: absent, "muster_changes_open": 0, "muster_rollouts": 0})

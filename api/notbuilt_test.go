@@ -39,7 +39,8 @@ func TestOnePageListsExactlyTheRoutesThatAreNotBuilt(t *testing.T) {
 		}
 	}
 	slices.Sort(listed)
-	if slices.Sort(want); !slices.Equal(listed, slices.Compact(want)) {
+	slices.Sort(want)
+	if !slices.Equal(listed, slices.Compact(want)) {
 		t.Errorf("%s lists %s, want %s", notBuiltPage, listed, slices.Compact(want))
 	}
 }

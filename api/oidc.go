@@ -215,7 +215,10 @@ func (c *call) completeLogin(who auth.Subject, f auth.Flow) (token string, err e
 			return err
 		}
 		rec := c.record(scope{}, "users/"+user.Username)
-		rec.Actor, rec.Kind, rec.Fullname, rec.Message = user.Username, model.ActorUser, user.Fullname, "logged in by the OpenID provider"
+		rec.Actor = user.Username
+		rec.Kind = model.ActorUser
+		rec.Fullname = user.Fullname
+		rec.Message = "logged in by the OpenID provider"
 		return notify.Audit(tx, "", rec)
 	})
 	if err != nil || row == nil {

@@ -85,7 +85,8 @@ path="%s/db"
 	}
 	server := exec.Command("glewlwyd", "-c", conf)
 	var said bytes.Buffer
-	server.Stdout, server.Stderr = &said, &said
+	server.Stdout = &said
+	server.Stderr = &said
 	if err := server.Start(); err != nil {
 		t.Fatal(err)
 	}

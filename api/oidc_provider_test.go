@@ -59,12 +59,14 @@ func TestLoginAtProvider(t *testing.T) {
 	if a := b.back(g.approve("ben", doc.Address)); a.status != http.StatusFound || a.header.Get("Location") != "/me" {
 		t.Fatalf("link: %d %s", a.status, a.body)
 	}
-	if b = s.browser(); b.back(g.approve("ben", b.begin("/"))).status != http.StatusFound || b.name() != "ben" {
+	b = s.browser()
+	if b.back(g.approve("ben", b.begin("/"))).status != http.StatusFound || b.name() != "ben" {
 		t.Error("after linking the login is not Ben's")
 	}
 	// The provider is responsible for a second factor. One-time codes here belong to passwords.
 	s.totp("ben")
-	if b = s.browser(); b.back(g.approve("ben", b.begin("/"))).status != http.StatusFound || b.name() != "ben" {
+	b = s.browser()
+	if b.back(g.approve("ben", b.begin("/"))).status != http.StatusFound || b.name() != "ben" {
 		t.Error("with one-time codes turned on Ben does not get in by the provider")
 	}
 	if a := s.raw("GET", "/account", "", "Authorization", basicAuth("ben", "ben-password")); a.status != 401 {
@@ -105,7 +107,8 @@ func checkRefusedLogins(t *testing.T, g *glewlwyd) {
 	if a := s.raw("POST", "/users/admin/identities/", `{"issuer": "", "subject": "x"}`); a.status != 400 {
 		t.Errorf("no issuer: %d %s", a.status, a.body)
 	}
-	victim, attacker := s.browser(), s.browser()
+	victim := s.browser()
+	attacker := s.browser()
 	victim.begin("/")
 	q := g.approve("anna", attacker.begin("/"))
 	for what, try := range map[string]func() answer{

@@ -37,7 +37,9 @@ func withProvider(t *testing.T, issuer string, register bool) *site {
 	}
 	return newSite(t, func(c *api.Config) {
 		c.Login.Proxies = local
-		c.Login.PublicURL, c.Login.OIDC, c.Login.OIDCRegister = redirectBase, p, register
+		c.Login.PublicURL = redirectBase
+		c.Login.OIDC = p
+		c.Login.OIDCRegister = register
 	})
 }
 
@@ -146,7 +148,8 @@ func TestInvalidProviderTokens(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		nonce, token = address.Query().Get("nonce"), f
+		nonce = address.Query().Get("nonce")
+		token = f
 		if address.Query().Get("code_challenge_method") != "S256" || nonce == "" {
 			t.Errorf("asked without PKCE or nonce: %s", address)
 		}
@@ -157,8 +160,12 @@ func TestInvalidProviderTokens(t *testing.T) {
 		"no nonce":         with("nonce", ""),
 		"another issuer":   with("iss", "https://evil.example"),
 		"another audience": with("aud", "somebody"),
-		"another party":    func(c jwt.MapClaims) string { c["aud"], c["azp"] = []string{"muster", "evil"}, "evil"; return sign(c) },
-		"expired":          with("exp", time.Now().Add(-time.Hour).Unix()),
+		"another party": func(c jwt.MapClaims) string {
+			c["aud"] = []string{"muster", "evil"}
+			c["azp"] = "evil"
+			return sign(c)
+		},
+		"expired": with("exp", time.Now().Add(-time.Hour).Unix()),
 		"not signed": func(c jwt.MapClaims) string {
 			text, _ := jwt.NewWithClaims(jwt.SigningMethodNone, c).SignedString(jwt.UnsafeAllowNoneSignatureType)
 			return text

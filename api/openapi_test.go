@@ -113,7 +113,8 @@ func (c *contract) check(method, path string, request []byte, a answer) error {
 		}
 		return c.judge("/components/schemas/Problem", []byte(a.body))
 	}
-	at, m := route.OpenPath(), strings.ToLower(method)
+	at := route.OpenPath()
+	m := strings.ToLower(method)
 	op, ok := c.paths[at][m]
 	if !ok {
 		return fmt.Errorf("%s %s is not in the document", method, at)
@@ -172,7 +173,8 @@ func TestContractRefusesUndeclaredResponses(t *testing.T) {
 	good := s.raw("GET", path, "")
 	for old, bad := range map[string]string{`"state":"`: `"state":"NOT_`, `"name":`: `"surprise":1,"name":`, `"description":""`: `"description":7`} {
 		changed := good
-		if changed.body = strings.Replace(good.body, old, bad, 1); c.check("GET", path, nil, changed) == nil {
+		changed.body = strings.Replace(good.body, old, bad, 1)
+		if c.check("GET", path, nil, changed) == nil {
 			t.Errorf("%s is accepted in %s", bad, good.body)
 		}
 	}

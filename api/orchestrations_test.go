@@ -145,7 +145,8 @@ func TestOperationBeginsOnlyWhileTheAuthorOfItsRunHasTheRight(t *testing.T) {
 	id := w.act("tom", "PUT", orchestrations+"reload/_run", "").header.Get(spec.HeaderRollout)
 	for deleted := false; ; {
 		idle, err := rollout.Runner{Store: w.db, World: rollout.World{May: api.ActorMay}}.Step(t.Context(), state.NewWatchSet())
-		if w.Must(err); idle == 0 {
+		w.Must(err)
+		if idle == 0 {
 			continue
 		}
 		if !w.Work() {

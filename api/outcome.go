@@ -184,6 +184,7 @@ func shorten(text string) string {
 	if len(text) <= maxError {
 		return text
 	}
-	head, tail := strings.ToValidUTF8(text[:maxError/2], ""), strings.ToValidUTF8(text[len(text)-maxError/4:], "")
+	head := strings.ToValidUTF8(text[:maxError/2], "")
+	tail := strings.ToValidUTF8(text[len(text)-maxError/4:], "")
 	return fmt.Sprintf("%s ... (%d bytes are left out) ... %s", head, len(text)-len(head)-len(tail), tail)
 }

@@ -93,6 +93,7 @@ func (c *call) parseCursor(text string) (epoch uint64, after string, ok bool) {
 	if err != nil || len(b) < 16 {
 		return 0, "", false
 	}
-	epoch, after = binary.BigEndian.Uint64(b[8:]), string(b[16:])
+	epoch = binary.BigEndian.Uint64(b[8:])
+	after = string(b[16:])
 	return epoch, after, c.cursor(epoch, after) == text
 }

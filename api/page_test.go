@@ -57,7 +57,8 @@ func TestListPages(t *testing.T) {
 	for i := range 19 {
 		want = append(want, fmt.Sprintf("h %02d", i))
 	}
-	if want = append(want, "web1"); !slices.Equal(seen, want) {
+	want = append(want, "web1")
+	if !slices.Equal(seen, want) {
 		t.Errorf("seen %q", seen)
 	}
 	if p := s.part(hosts); p.Cursor != "" || p.Count < 20 {

@@ -60,7 +60,8 @@ func runPipeline(c *call, tx *state.Tx, at scope, p *model.PipelineRow) (any, er
 	if err != nil {
 		return nil, err
 	}
-	c.selection, c.summary = found, "run "+run.ID+" of pipeline "+p.Name
+	c.selection = found
+	c.summary = "run " + run.ID + " of pipeline " + p.Name
 	return c.rollouts(tx.Untracked(), at).PipelineContext(run), nil
 }
 

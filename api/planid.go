@@ -76,7 +76,8 @@ func (k planKey) id(hosts orchestrate.Digests) planID {
 	for _, host := range slices.Sorted(maps.Keys(hosts)) {
 		all = append(all, host, hosts[host])
 	}
-	id, sum := planID{k.number("request")}, string(keyedHash(k, all...))
+	id := planID{k.number("request")}
+	sum := string(keyedHash(k, all...))
 	for i := 1; i < planHashes; i++ {
 		id = append(id, k.number("plan", strconv.Itoa(i), sum))
 	}
@@ -90,9 +91,11 @@ func (k planKey) position(host string) uint64 { return k.number("host", host) }
 func (k planKey) checksums(hosts orchestrate.Digests, n int) []uint64 {
 	sums := make([]uint64, n)
 	for host, digest := range hosts {
-		x, term := k.position(host), k.number("digest", host, digest)
+		x := k.position(host)
+		term := k.number("digest", host, digest)
 		for j := range sums {
-			sums[j], term = (sums[j]+term)%planPrime, term*x%planPrime
+			sums[j] = (sums[j] + term) % planPrime
+			term = term * x % planPrime
 		}
 	}
 	return sums
@@ -110,7 +113,8 @@ func (k planKey) differences(earlier planID, hosts orchestrate.Digests, others [
 		taken := map[uint64]bool{}
 		for _, host := range slices.Concat(all, others) {
 			if x := k.position(host); !taken[x] && isRoot(locator, x) {
-				found, taken[x] = append(found, host), true
+				found = append(found, host)
+				taken[x] = true
 			}
 		}
 		return found, len(locator) - 1
@@ -145,9 +149,13 @@ func (k planKey) explain(sums []uint64, hosts []string) bool {
 // locatorOf returns the polynomial, highest power first, whose roots are the positions of the hosts in checksums. It is right if these are
 // less than half as many as the checksums. This is the Berlekamp-Massey algorithm without divisions.
 func locatorOf(sums []uint64) []uint64 {
-	locator, previous := make([]uint64, len(sums)+1), make([]uint64, len(sums)+1)
-	locator[0], previous[0] = 1, 1
-	degree, shift, previousMiss := 0, 1, uint64(1)
+	locator := make([]uint64, len(sums)+1)
+	previous := make([]uint64, len(sums)+1)
+	locator[0] = 1
+	previous[0] = 1
+	degree := 0
+	shift := 1
+	previousMiss := uint64(1)
 	for n := range sums {
 		var miss uint64
 		for i := range degree + 1 {
@@ -160,8 +168,12 @@ func locatorOf(sums []uint64) []uint64 {
 				locator[i] = (locator[i] + (planPrime-miss)*previous[i-shift]) % planPrime
 			}
 		}
-		if shift++; miss != 0 && 2*degree <= n {
-			degree, shift, previous, previousMiss = n+1-degree, 1, before, miss
+		shift++
+		if miss != 0 && 2*degree <= n {
+			degree = n + 1 - degree
+			shift = 1
+			previous = before
+			previousMiss = miss
 		}
 	}
 	return locator[:degree+1]

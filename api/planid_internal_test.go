@@ -32,7 +32,8 @@ func TestPlanIDLocatesTheHostsThatDiffer(t *testing.T) {
 		if !ok {
 			t.Fatalf("%+v: %s does not parse", c, key.id(was))
 		}
-		is, names := maps.Clone(was), slices.Sorted(maps.Keys(was))
+		is := maps.Clone(was)
+		names := slices.Sorted(maps.Keys(was))
 		want := slices.Clone(names[:c.edited+c.removed])
 		for _, host := range names[:c.edited] {
 			is[host] = "edited"
@@ -46,10 +47,12 @@ func TestPlanIDLocatesTheHostsThatDiffer(t *testing.T) {
 		}
 		wantCount := len(want) + c.deleted
 		if !c.located {
-			want, wantCount = nil, 0
+			want = nil
+			wantCount = 0
 		}
 		found, count := key.differences(id, is, append([]string{"unrelated"}, names[:c.edited+c.removed]...))
-		if slices.Sort(found); !slices.Equal(found, want) || count != wantCount {
+		slices.Sort(found)
+		if !slices.Equal(found, want) || count != wantCount {
 			t.Errorf("%+v: found %q of %d, want %q of %d", c, found, count, want, wantCount)
 		}
 		if slices.Equal(key.id(is)[1:planHashes], id[1:planHashes]) {
@@ -59,7 +62,8 @@ func TestPlanIDLocatesTheHostsThatDiffer(t *testing.T) {
 }
 
 func FuzzPlanID(f *testing.F) {
-	key, hosts := planKey("a fixed key"), numberedDigests(5)
+	key := planKey("a fixed key")
+	hosts := numberedDigests(5)
 	for _, n := range []int{0, 5, 20} {
 		f.Add(key.id(numberedDigests(n)).String())
 	}

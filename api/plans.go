@@ -76,7 +76,8 @@ func (c *call) bindRollout(tx *state.Tx, hosts orchestrate.Digests) error {
 // tryPlan does a dry run of the write on a view, and renders all its hosts. The body must be read and prepared. It leaves c as it was.
 func (c *call) tryPlan(view *state.View) (p triedPlan, err error) {
 	trial := *c
-	trial.header, trial.deferChanges = http.Header{}, false
+	trial.header = http.Header{}
+	trial.deferChanges = false
 	err = trial.tryWrite(view, func(tx *state.Tx, at scope) (err error) {
 		p, err = trial.planOf(c.req.Context(), tx, at)
 		return err
@@ -89,7 +90,8 @@ func (c *call) planOf(ctx context.Context, tx *state.Tx, at scope) (p triedPlan,
 	if p.Hosts, err = c.world().Digests(ctx, tx, c.rollout); err != nil {
 		return p, err
 	}
-	p.at, p.key = at, keyedHash(planSecret(tx.Before(), at), slices.Concat(c.plannedRequest(), rollout.Terms(tx), c.overwritten(tx))...)
+	p.at = at
+	p.key = keyedHash(planSecret(tx.Before(), at), slices.Concat(c.plannedRequest(), rollout.Terms(tx), c.overwritten(tx))...)
 	p.ID = p.key.id(p.Hosts).String()
 	return p, nil
 }
@@ -170,7 +172,8 @@ func (c *call) plannedBody() []byte {
 	var site model.SiteWrites
 	if c.site != "" && json.Unmarshal(c.body, &site) == nil {
 		for i := range site.Writes {
-			site.Writes[i].Title, site.Writes[i].IfMatch = "", ""
+			site.Writes[i].Title = ""
+			site.Writes[i].IfMatch = ""
 		}
 		site.Forget = nil
 		return model.ToJSON(site)
@@ -194,7 +197,8 @@ func (c *call) comparePlan(view *state.View, now triedPlan) error {
 	if given.String() == now.ID {
 		return nil
 	}
-	text, named := "the plan has changed"+again, slices.Collect(maps.Keys(now.Hosts))
+	text := "the plan has changed" + again
+	named := slices.Collect(maps.Keys(now.Hosts))
 	list := ". Too many hosts differ to tell which; the write would now change these"
 	if given[0] != now.key.number("request") {
 		text = "the plan is of another request: its arguments, its waves, or the objects that it writes differ" + again
@@ -205,7 +209,8 @@ func (c *call) comparePlan(view *state.View, now triedPlan) error {
 			text = fmt.Sprintf("the plan has changed, and %d of its hosts no longer exist%s", count-len(found), again)
 		}
 		if count > 0 {
-			named, list = found, ". These hosts differ"
+			named = found
+			list = ". These hosts differ"
 		}
 	}
 	var hosts []*model.HostRow

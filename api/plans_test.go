@@ -124,7 +124,8 @@ func TestRefusalOfAPlanNamesNoHiddenHost(t *testing.T) {
 func TestInvalidPlanIsRefused(t *testing.T) {
 	t.Parallel()
 	w := newWaveSite(t, 1)
-	id, before := w.plan("PUT", devSettings, port8443).ID, w.db.Local().Index()
+	id := w.plan("PUT", devSettings, port8443).ID
+	before := w.db.Local().Index()
 	for _, query := range []string{"plan=", "plan=" + id[:12], "plan=" + id + "0", "plan=" + id + "&plan=" + id, "plan=" + strings.Repeat("z", len(id))} {
 		w.play([]exchange{{"PUT", devSettings + "&" + query, port8443, 400, "is not the id of a plan"}})
 	}
@@ -178,7 +179,9 @@ func TestUnrelatedEditDoesNotStopAnAction(t *testing.T) {
 	secret := func(host string) string {
 		return w.raw("GET", waveEnv+"/hosts/"+host+"/applications/motd/files/pw", "").body
 	}
-	if a, b := secret("h00"), secret("h01"); a == b || len(a) != 16 {
+	a := secret("h00")
+	b := secret("h01")
+	if a == b || len(a) != 16 {
 		t.Errorf("the hosts have the secrets %q and %q", a, b)
 	}
 }
@@ -198,7 +201,8 @@ func TestEveryWriteIsBoundByItsPlan(t *testing.T) {
 	t.Parallel()
 	s, routes := siteForEveryWrite(t)
 	other := (&waveSite{site: s}).plan("PUT", devSettings, port8443).ID
-	before, bound := s.db.Local().Index(), 0
+	before := s.db.Local().Index()
+	bound := 0
 	for _, r := range routes {
 		var p model.Plan
 		if a := s.try(r); a.status != 200 || json.Unmarshal([]byte(a.body), &p) != nil || p.Untried != "" {
@@ -257,9 +261,12 @@ func TestPlanIDShowsThatASecretChangedButNotWhatATemplateDoesWithIt(t *testing.T
 	w.write("POST", waveEnv+"/settings/", `{"key": "tls_key", "value": "alpha", "schema": {"secret": true}}`)
 	w.write("POST", waveEnv+"/settings/", `{"key": "toggle", "value": 1}`)
 	for key, differs := range map[string]bool{"toggle": true, "tls_key": true, "unrelated": false} {
-		right, wrong := id("a"), id("b")
+		right := id("a")
+		wrong := id("b")
 		w.write("PUT", devSettings, `{"newOrUpdatedSettings": [{"key": "`+key+`", "value": "another", "schema": {"secret": true}}]}`)
-		if a, b := id("a") != right, id("b") != wrong; a != differs || b != differs {
+		a := id("a") != right
+		b := id("b") != wrong
+		if a != differs || b != differs {
 			t.Errorf("after an edit of %s, the id of the right guess differs: %v, and of the wrong one: %v", key, a, b)
 		}
 	}

@@ -35,7 +35,8 @@ func TestTimelineAndPlatformObjectsFollowTheRights(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, withMachines).seed().seedMachines()
 	at := inAcme + "/environments/Dev/hosts/"
-	reader, neighbor := s.user("reader", model.GroupReadonly, "acme"), s.user("neighbor", model.GroupUsers, "acme/Dev/idle")
+	reader := s.user("reader", model.GroupReadonly, "acme")
+	neighbor := s.user("neighbor", model.GroupUsers, "acme/Dev/idle")
 	s.join("reader", model.GroupNoAccess, "acme/Dev/gold")
 	var instance model.Instance
 	params := map[string]string{"org": "acme", "env": "Dev", "host": "new", "plat": "vms"}

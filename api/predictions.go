@@ -92,7 +92,8 @@ func tasksToPredict(h *model.PlanHost) (tasks []model.Task, shown []*model.PlanT
 			for j := range q.Restart {
 				q.Restart[j] += first
 			}
-			tasks, shown = append(tasks, q), append(shown, &change.Tasks[i])
+			tasks = append(tasks, q)
+			shown = append(shown, &change.Tasks[i])
 		}
 	}
 	if !needed {
@@ -123,7 +124,10 @@ func (c *call) predict(ctx context.Context, r state.Reader, hostID string, tasks
 	}
 	texts = plan.MaskTexts(r, hostID, texts...)
 	for i, t := range shown {
-		t.Effect, t.Detail, t.Error = model.PlainText(all[i].Effect), texts[2*i], cmp.Or(t.Error, texts[2*i+1]) // the agent does not try a task that is known to fail
+		// The agent does not try a task that is known to fail.
+		t.Effect = model.PlainText(all[i].Effect)
+		t.Detail = texts[2*i]
+		t.Error = cmp.Or(t.Error, texts[2*i+1])
 	}
 	return nil
 }

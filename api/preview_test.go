@@ -74,7 +74,8 @@ func TestExpansionIsMaskedAndStaysInItsOrganization(t *testing.T) {
 	}
 	var got []byte
 	op := client.Op{Name: "host.preview", Params: host(), Body: spec.Preview{Document: &doc}}
-	if s.call(s.admin, op, &got); !strings.Contains(string(got), `"content":"******** false"`) || strings.Contains(string(got), "hunter2") {
+	s.call(s.admin, op, &got)
+	if !strings.Contains(string(got), `"content":"******** false"`) || strings.Contains(string(got), "hunter2") {
 		t.Errorf("the expansion is %s", got)
 	}
 	if err := s.user("outsider", "", "").Call(t.Context(), op, &got); model.CodeOf(err) != model.NotFound {

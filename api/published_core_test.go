@@ -22,7 +22,8 @@ func publishedCore() []exchange {
 const clientFlags = "?secret_only=False&no_secret=False&obfuscate=False"
 
 func coreOrganizationCases() []exchange {
-	e, keys := inAcme+"/environments/", inAcme+"/applicationkeys/"
+	e := inAcme + "/environments/"
+	keys := inAcme + "/applicationkeys/"
 	cases := []exchange{
 		{"GET", "/account/_verify", "", 200, `"username":"admin"`},
 		{"GET", "/organizations/", "", 200, `"name":"acme"`},
@@ -84,7 +85,9 @@ func coreSettingCases() []exchange {
 }
 
 func coreTemplatedCases() []exchange {
-	p, d, a := inAcme+"/platforms/", inAcme+"/distributions/", inAcme+"/applications/"
+	p := inAcme + "/platforms/"
+	d := inAcme + "/distributions/"
+	a := inAcme + "/applications/"
 	cases := []exchange{
 		{"POST", p + "?default=false&test=false", `{"name": "P", "driver": {"className": "x"}}`, 201, `"name":"P"`},
 		{"GET", p + "P/images", "", 200, `"items":[]`},
@@ -162,7 +165,8 @@ func coreHostCases() []exchange {
 }
 
 func coreLiveCases() []exchange {
-	w, c := web1+"/applications/web", web1+"/compliance/applications/web"
+	w := web1 + "/applications/web"
+	c := web1 + "/compliance/applications/web"
 	return []exchange{
 		{"PUT", w + "/handler/reload/_run", "", 200, ""},
 		{"PUT", w + "/files/site.conf/_update", "", 200, ""},
@@ -237,7 +241,9 @@ func TestPublishedCore(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, withMachines, withAgents(&fakeAgents{files: map[string]string{"/etc/motd": "hello"}})).seed().seedTypes().seedMachines()
 	s.seedRoutes("acme", "Dev", "web1", "web")
-	m, cases, recorded := spec.NewMatcher(spec.Routes()), publishedCore(), map[string]int{}
+	m := spec.NewMatcher(spec.Routes())
+	cases := publishedCore()
+	recorded := map[string]int{}
 	uploads := map[string][2]string{"files.content.set": {"/applications/web/files/site.conf/content", ""}, "thumb.set": {"/applications/web/thumb", ""}}
 	for name, u := range uploads {
 		a := s.raw("POST", inAcme+u[0], anyUpload, "Content-Type", "multipart/form-data; boundary=B")
@@ -251,7 +257,8 @@ func TestPublishedCore(t *testing.T) {
 		recorded[rowOf(t, m, e).Name]++
 	}
 	s.play(cases)
-	rows, missing := 0, notRecorded()
+	rows := 0
+	missing := notRecorded()
 	for _, section := range spec.Sections() {
 		for _, row := range section.Rows {
 			if section.Part != spec.Core {

@@ -61,7 +61,8 @@ func TestPublishedPlatformsAndDistributions(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed().seedTypes()
 	flags := "?secret_only=False&no_secret=False&obfuscate=False"
-	p, d := inAcme+"/platforms/cloud", inAcme+"/distributions/os"
+	p := inAcme + "/platforms/cloud"
+	d := inAcme + "/distributions/os"
 	s.play([]exchange{
 		{"GET", inAcme + "/platforms/", "", 200, `{"count":1,"items":[{`},
 		{"GET", p + flags, "", 200, `"key":"zone","value":"a"`},
@@ -349,7 +350,8 @@ func TestPublishedLinks(t *testing.T) {
 		if a := s.raw("GET", at, "", "Authorization", ""); a.status != 200 || a.body != want {
 			t.Errorf("GET %s: %d %q", at, a.status, a.body)
 		}
-		again, never := s.raw("GET", at, "", "Authorization", ""), s.raw("GET", "/links/NEVER", "", "Authorization", "")
+		again := s.raw("GET", at, "", "Authorization", "")
+		never := s.raw("GET", "/links/NEVER", "", "Authorization", "")
 		if again.status != 404 || never.status != 404 || again.errors(t) != never.errors(t) {
 			t.Errorf("again: %d %s, one that never was: %d %s", again.status, again.body, never.status, never.body)
 		}

@@ -63,7 +63,8 @@ func TestPublishedCompliance(t *testing.T) {
 			if diff == "" {
 				diff = `{"present":%}`
 			}
-			expected, observed := strings.Replace(diff, "%", "true", 1), strings.Replace(diff, "%", "false", 1)
+			expected := strings.Replace(diff, "%", "true", 1)
+			observed := strings.Replace(diff, "%", "false", 1)
 			origin := model.Origin{Application: "web", Type: typ, Name: name}
 			if err := agents.PutCompliance(tx, host.ID, origin, json.RawMessage(expected), json.RawMessage(observed)); err != nil {
 				return err

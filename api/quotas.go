@@ -110,16 +110,20 @@ func newRates() *rates {
 func (l *rates) take(orgID string, q model.Quota, now time.Time) (name string, limit int, wait time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	requests, bytes := float64(q.RequestsPerSecond), float64(q.BytesPerSecond)
+	requests := float64(q.RequestsPerSecond)
+	bytes := float64(q.BytesPerSecond)
 	b, ok := l.of.Get(orgID)
 	if !ok {
 		b = &bucket{now, requests, bytes}
 		l.of.Add(orgID, b)
 	}
 	if past := now.Sub(b.at).Seconds(); past > 0 { // a later request may have come first
-		b.at, b.requests, b.bytes = now, b.requests+past*requests, b.bytes+past*bytes
+		b.at = now
+		b.requests = b.requests + past*requests
+		b.bytes = b.bytes + past*bytes
 	}
-	b.requests, b.bytes = min(b.requests, requests), min(b.bytes, bytes)
+	b.requests = min(b.requests, requests)
+	b.bytes = min(b.bytes, bytes)
 	switch {
 	case b.requests < 1:
 		return "requestsPerSecond", q.RequestsPerSecond, seconds((1 - b.requests) / requests)

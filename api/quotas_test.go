@@ -25,7 +25,8 @@ func (s *site) quota(body string) {
 func TestObjectQuotas(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()
-	hosts, apps := "/organizations/acme/environments/Dev/hosts/", "/organizations/acme/applications/"
+	hosts := "/organizations/acme/environments/Dev/hosts/"
+	apps := "/organizations/acme/applications/"
 	s.quota(`{"hosts": 2, "applications": 2}`)
 	s.play([]exchange{
 		{"POST", hosts, `{"name": "second"}`, 201, ""},

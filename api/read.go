@@ -78,7 +78,9 @@ func (c *call) readOnce(view *state.View) (reply, error) {
 		return reply{}, err
 	}
 	c.setStateHeaders(view.Epoch(), view.Index())
-	c.showsSecret, c.secretsOf, c.at = false, nil, at
+	c.showsSecret = false
+	c.secretsOf = nil
+	c.at = at
 	value, err := c.endpoint.read(c, view, at)
 	if model.CodeOf(err) == model.NotFound {
 		return reply{}, missingError{err}
@@ -109,7 +111,8 @@ func isMissing(err error) bool { return errors.As(err, new(missingError)) }
 // waitForNewer returns a response once the data that it shows has changed since index, at the latest after c.wait. Changes that the caller
 // cannot see do not end the wait. If-None-Match says what the caller has already.
 func (c *call) waitForNewer(view *state.View, index uint64) (reply, error) {
-	began, first := time.Now(), view
+	began := time.Now()
+	first := view
 	// The leader's time is estimated with this node's clock.
 	now := func() *state.View { return c.srv.cfg.Store.Local().WithTime(first.Now().Add(time.Since(began))) }
 	ctx, cancel := c.waitContext(view, c.wait)
@@ -130,11 +133,13 @@ func (c *call) waitForNewer(view *state.View, index uint64) (reply, error) {
 		if err := c.req.Context().Err(); err != nil {
 			return reply{}, err
 		}
-		if view = now(); view.Epoch() != first.Epoch() {
+		view = now()
+		if view.Epoch() != first.Epoch() {
 			return reply{}, c.checkEpoch(view, first.Epoch())
 		}
 		ws = state.NewWatchSet()
-		had, hadErr := response, err
+		had := response
+		hadErr := err
 		response, err = c.readOnce(view.Watched(ws))
 		news = ended != nil || !sameAnswer(had, hadErr, response, err)
 	}

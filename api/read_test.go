@@ -336,7 +336,8 @@ func TestWaitsEndWithTheServer(t *testing.T) {
 func TestWaitOutlivesTheLimitsForSlowClients(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()
-	s.server.Config.WriteTimeout, s.server.Config.ReadTimeout = time.Second, time.Second
+	s.server.Config.WriteTimeout = time.Second
+	s.server.Config.ReadTimeout = time.Second
 	a := s.do("GET", settings, "", "Connection", "close")
 	fresh := &http.Client{Transport: &http.Transport{}}
 	defer fresh.CloseIdleConnections()

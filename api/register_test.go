@@ -44,7 +44,10 @@ const anna = `{"username": "anna", "password": "anna-password", "fullname": "Ann
 func TestRegistrationByMail(t *testing.T) {
 	t.Parallel()
 	p := &fakeMailer{}
-	s := newSite(t, func(c *api.Config) { c.Login.Register, c.Login.Mail = true, p })
+	s := newSite(t, func(c *api.Config) {
+		c.Login.Register = true
+		c.Login.Mail = p
+	})
 	anonymous := func(method, path, body string) answer { return s.raw(method, path, body, "Authorization", "") }
 	first := anonymous("POST", "/account/_register", anna)
 	if first.status != 200 {

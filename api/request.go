@@ -70,7 +70,10 @@ func (c *call) find() error {
 		}
 		return model.Errorf(model.NotFound, "the API has nothing at %s", c.req.URL.Path)
 	}
-	c.route, c.endpoint, c.params, c.segs = route, s.endpoints[route.Name], params, segs
+	c.route = route
+	c.endpoint = s.endpoints[route.Name]
+	c.params = params
+	c.segs = segs
 	if c.query, err = url.ParseQuery(c.req.URL.RawQuery); err != nil {
 		return model.Errorf(model.Invalid, "the query is not percent-encoded correctly: %s", err)
 	}
@@ -142,7 +145,8 @@ func (r *request) readWait() (time.Duration, error) {
 
 // extendConnection sets the connection's deadline to d from now.
 func (c *call) extendConnection(d time.Duration) {
-	rc, until := http.NewResponseController(c.writer), time.Now().Add(d)
+	rc := http.NewResponseController(c.writer)
+	until := time.Now().Add(d)
 	// An error means that the connection has no deadlines.
 	_ = rc.SetReadDeadline(until)
 	_ = rc.SetWriteDeadline(until)
@@ -152,7 +156,8 @@ func (c *call) extendConnection(d time.Duration) {
 func (r *request) setTimeout(d time.Duration) {
 	r.end()
 	ctx, cancel := context.WithTimeout(r.conn, d)
-	r.req, r.cancel = r.req.WithContext(ctx), cancel
+	r.req = r.req.WithContext(ctx)
+	r.cancel = cancel
 }
 
 // end releases the request's timer.

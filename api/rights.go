@@ -27,9 +27,13 @@ func (c caller) rights(r state.Reader) []spec.Right {
 		}
 		all = append(all, right)
 		for id := range g.groups {
-			envID, hostID, hostName := id, "", ""
+			envID := id
+			hostID := ""
+			hostName := ""
 			if host, err := lookup.ByID[model.HostRow](r, org.ID, id); err == nil {
-				envID, hostID, hostName = host.EnvID(), id, host.Name
+				envID = host.EnvID()
+				hostID = id
+				hostName = host.Name
 			}
 			env, err := lookup.ByID[model.EnvironmentRow](r, org.ID, envID)
 			if role := g.role(envID, hostID); err == nil && role.May(auth.SeeName) {

@@ -44,9 +44,11 @@ func TestWritesStayWithinRights(t *testing.T) {
 		{"uwe", "DELETE", prod, "", 204},
 	} {
 		for _, query := range []string{"dry_run=true", ""} {
-			want, path := c.status, c.path
+			want := c.status
+			path := c.path
 			if query != "" {
-				if path += "?" + query; strings.Contains(c.path, "?") {
+				path += "?" + query
+				if strings.Contains(c.path, "?") {
 					path = c.path + "&" + query
 				}
 				want = min(want, 200+want/400*203)

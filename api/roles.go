@@ -111,7 +111,8 @@ func (at scope) mayJoinRoles(r state.Reader, hosts []*model.HostRow, a *model.Ho
 		after.Labels = model.Labels{}
 		maps.Copy(after.Labels, h.Labels)
 		for key, value := range a.Labels {
-			if delete(after.Labels, key); value != nil {
+			delete(after.Labels, key)
+			if value != nil {
 				after.Labels[key] = *value
 			}
 		}

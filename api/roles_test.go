@@ -80,7 +80,9 @@ func (w *hostileSite) tryGroups(t *testing.T) {
 		list[i] = m.testCaller
 	}
 	w.settle(list)
-	tries, shown, shownOfOrg := 0, 0, 0
+	tries := 0
+	shown := 0
+	shownOfOrg := 0
 	for i, r := range spec.Routes() {
 		if !r.Built() || !strings.HasPrefix(r.Pattern, "/organizations/{org}") {
 			continue

@@ -82,7 +82,8 @@ func TestRolloutOfAWrite(t *testing.T) {
 		t.Errorf("a write without changes has the plan %q", got)
 	}
 	// Sent again with its key after a lost connection, it answers the plan's id, and waits.
-	restart, key := web1+"/applications/web/services/nginx/_restart?wait=60s", "0123456789abcdef"
+	restart := web1 + "/applications/web/services/nginx/_restart?wait=60s"
+	key := "0123456789abcdef"
 	over := s.finish(1, model.TaskOK)
 	first := s.raw("PUT", restart, "", "Idempotency-Key", key)
 	<-over
@@ -99,7 +100,8 @@ func TestRolloutOfAWrite(t *testing.T) {
 		t.Errorf("a hidden host: %d %s", got.status, got.body)
 	}
 	s.play([]exchange{{"POST", "/organizations/", `{"name": "rival"}`, 201, ""}})
-	foreign, absent := s.raw("GET", strings.Replace(at, "acme", "rival", 1), ""), s.raw("GET", "/organizations/rival/rollouts/c0", "")
+	foreign := s.raw("GET", strings.Replace(at, "acme", "rival", 1), "")
+	absent := s.raw("GET", "/organizations/rival/rollouts/c0", "")
 	if foreign.status != absent.status || foreign.errors(t) != absent.errors(t) {
 		t.Errorf("of another organization: %d %s; absent: %d %s", foreign.status, foreign.body, absent.status, absent.body)
 	}
@@ -137,7 +139,9 @@ func TestPlanOfManyChanges(t *testing.T) {
 	a := s.raw("PUT", set, `{"newOrUpdatedSettings": [{"key": "port", "value": "81"}]}`, "Idempotency-Key", "0123456789abcdef")
 	<-over
 	plan := a.header.Get(spec.HeaderRollout)
-	if got, want := a.header.Get(spec.HeaderChanges), fmt.Sprintf("processed=%d, failed=0, pending=0", n); got != want || plan == "" || len(plan) > 64 {
+	got := a.header.Get(spec.HeaderChanges)
+	want := fmt.Sprintf("processed=%d, failed=0, pending=0", n)
+	if got != want || plan == "" || len(plan) > 64 {
 		t.Errorf("%d %q, want %q; plan %q", a.status, got, want, plan)
 	}
 	again := s.raw("PUT", set, `{"newOrUpdatedSettings": [{"key": "port", "value": "81"}]}`, "Idempotency-Key", "0123456789abcdef")

@@ -67,7 +67,9 @@ func (c *call) waves(r state.Reader, at scope) (w model.Waves, err error) {
 			return w, model.Errorf(model.Invalid, "%s is given %d times: give it once; nothing was done", name, n)
 		}
 	}
-	w.Batch, w.Check, w.Soak = c.query.Get("batch"), c.query.Get("check"), c.query.Get("soak")
+	w.Batch = c.query.Get("batch")
+	w.Check = c.query.Get("check")
+	w.Soak = c.query.Get("soak")
 	if c.query.Has("check") && w.Check == "" {
 		return w, model.Errorf(model.Invalid, "check is empty: give a shell command, or leave the parameter out; nothing was done")
 	} else if w.Check != "" {
@@ -154,7 +156,8 @@ func (c *call) beginRollout(tx *state.Tx, at scope) error {
 	if c.adoption != nil {
 		ro.Title = "Adopt " + c.adoption.Resource
 	}
-	if ro.Site = c.site; c.site != "" {
+	ro.Site = c.site
+	if c.site != "" {
 		ro.Title = "Apply site " + c.site
 	}
 	begun, err := orchestrate.BeginRollout(tx, ro, waves)

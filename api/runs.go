@@ -165,7 +165,8 @@ func showRun(c *call, r state.Reader, at scope) (any, error) {
 
 // runAnswers returns the responses of visible hosts, from a batch on.
 func (c *call) runAnswers(r state.Reader, at scope, run inventory.Run, after int) []spec.RunAnswer {
-	answers, room := []spec.RunAnswer{}, 0
+	answers := []spec.RunAnswer{}
+	room := 0
 	if c.flag("values", false) {
 		room = maxValueBytes / 4
 	}
@@ -179,7 +180,8 @@ func (c *call) runAnswers(r state.Reader, at scope, run inventory.Run, after int
 			DurationMS: a.DurationMS, ExitStatus: a.ExitStatus,
 		}
 		out.Hidden = !c.seesOutput(r, at, h, out.Command)
-		if out.Error = c.commandError(out.Command, a.Error, out.Hidden); out.Error != "" {
+		out.Error = c.commandError(out.Command, a.Error, out.Hidden)
+		if out.Error != "" {
 			out.Status = "failed"
 		} else if a.Changed {
 			out.Status = "changed"

@@ -76,7 +76,9 @@ func TestCreatorOfManyOrganizationsListsThem(t *testing.T) {
 	logs := len(state.Logs(s.db.Local()))
 	var got answer
 	cost := s.db.Measure(func() { got = s.raw("GET", "/organizations/", "") })
-	if listed, audited := strings.Count(got.body, `"accessKey"`), len(state.Logs(s.db.Local()))-logs; listed != many || audited != many || cost.Commits < 2 {
+	listed := strings.Count(got.body, `"accessKey"`)
+	audited := len(state.Logs(s.db.Local())) - logs
+	if listed != many || audited != many || cost.Commits < 2 {
 		t.Errorf("%d organizations are listed, and %d have an audit record, in %d commits", listed, audited, cost.Commits)
 	}
 }

@@ -50,7 +50,8 @@ func (c caller) grantsOf(r state.Reader, orgID string) grants {
 	g := grants{orgID: orgID, groups: map[string][]string{}, inEnv: map[string]bool{}, hosts: map[string]string{}}
 	if c.key != nil {
 		if c.key.OrgID == orgID {
-			g.groups[orgID], g.any = []string{c.key.Group}, true
+			g.groups[orgID] = []string{c.key.Group}
+			g.any = true
 		}
 		return g
 	}
@@ -72,9 +73,11 @@ func (g grants) role(envID, hostID string) auth.Role {
 	if hostID != "" {
 		return auth.Resolve(g.groups[g.orgID], g.groups[envID], g.groups[hostID])
 	}
-	role, below := auth.Resolve(g.groups[g.orgID]), g.any
+	role := auth.Resolve(g.groups[g.orgID])
+	below := g.any
 	if envID != "" {
-		role, below = auth.Resolve(g.groups[g.orgID], g.groups[envID]), g.inEnv[envID]
+		role = auth.Resolve(g.groups[g.orgID], g.groups[envID])
+		below = g.inEnv[envID]
 	}
 	if role == auth.NoRole && below {
 		return auth.Visitor
@@ -92,7 +95,8 @@ func (c *call) scope(r state.Reader) (at scope, err error) {
 	at.org, err = lookup.OrganizationByName(r, name)
 	if err == nil {
 		at.grants = c.caller.grantsOf(r, at.org.ID)
-		at.role, at.owner = at.grants.role("", ""), lookup.OwnerOf(at.org)
+		at.role = at.grants.role("", "")
+		at.owner = lookup.OwnerOf(at.org)
 	}
 	if err := checkVisible(err, at.role, "there is no organization %q", name); err != nil {
 		return scope{}, err
@@ -134,7 +138,8 @@ func (c *call) envScope(r state.Reader, at *scope) (err error) {
 	}
 	at.env, err = lookup.ByName[model.EnvironmentRow](r, at.org.ID, name)
 	if err == nil {
-		at.role, at.owner = at.grants.role(at.env.ID, ""), lookup.OwnerOf(at.env)
+		at.role = at.grants.role(at.env.ID, "")
+		at.owner = lookup.OwnerOf(at.env)
 	}
 	if err := checkVisible(err, at.role, "there is no environment %q in organization %q", name, at.org.Name); err != nil {
 		return err
@@ -144,7 +149,8 @@ func (c *call) envScope(r state.Reader, at *scope) (err error) {
 	}
 	at.host, err = lookup.HostByName(r, at.org.ID, at.env.ID, name)
 	if err == nil {
-		at.role, at.owner = at.grants.role(at.env.ID, at.host.ID), lookup.OwnerOf(at.host)
+		at.role = at.grants.role(at.env.ID, at.host.ID)
+		at.owner = lookup.OwnerOf(at.host)
 	} else if c.endpoint.outlivesHost && at.role.May(auth.Read) && deletedHostTimeline(r, at.env.ID, name) != nil {
 		return nil
 	}
@@ -158,12 +164,14 @@ func (c *call) hostScopeByID(r state.Reader, at *scope) (err error) {
 		at.env, err = lookup.EnvironmentByID(r, at.org.ID, at.host.EnvID())
 	}
 	if err == nil {
-		at.role, at.owner = at.grants.role(at.env.ID, at.host.ID), lookup.OwnerOf(at.host)
+		at.role = at.grants.role(at.env.ID, at.host.ID)
+		at.owner = lookup.OwnerOf(at.host)
 	}
 	if err := checkVisible(err, at.role, "there is no host with the id %.40q", id); err != nil {
 		return err
 	}
-	c.params["env"], c.params["host"] = at.env.Name, at.host.Name
+	c.params["env"] = at.env.Name
+	c.params["host"] = at.host.Name
 	return nil
 }
 

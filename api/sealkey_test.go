@@ -11,7 +11,9 @@ import (
 func TestSealKey(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()
-	boss, user, outsider := s.user("boss", "admin", "acme"), s.user("dev", "users", "acme"), s.user("outsider", "", "")
+	boss := s.user("boss", "admin", "acme")
+	user := s.user("dev", "users", "acme")
+	outsider := s.user("outsider", "", "")
 	show := client.Op{Name: "organizations.key.show", Params: map[string]string{"org": "acme"}}
 	rotate := client.Op{Name: "organizations.key.rotate", Params: map[string]string{"org": "acme"}}
 	var before, after model.SealKey

@@ -149,7 +149,8 @@ func linkRole(r state.Reader, at scope, link string) (auth.Role, error) {
 	if err != nil {
 		return auth.NoRole, err
 	}
-	envID, hostID := "", ""
+	envID := ""
+	hostID := ""
 	if t.Environment != "" {
 		var env *model.EnvironmentRow
 		if env, err = lookup.ByName[model.EnvironmentRow](r, at.org.ID, t.Environment); err == nil {

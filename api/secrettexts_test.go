@@ -39,13 +39,24 @@ func (s *site) carryOut(printed string, fail bool) {
 				t := &c.Tasks[i]
 				switch {
 				case failed:
-					t.Status, t.Error = model.TaskError, "skipped: an earlier step failed"
+					t.Status = model.TaskError
+					t.Error = "skipped: an earlier step failed"
 				case t.Fail != "":
-					t.Status, t.Error, t.Reported, failed = model.TaskError, t.Fail, true, true
+					t.Status = model.TaskError
+					t.Error = t.Fail
+					t.Reported = true
+					failed = true
 				case fail:
-					t.Status, t.Error, t.Output, t.Reported, failed = model.TaskError, "exit status 1: "+printed, printed, true, true
+					t.Status = model.TaskError
+					t.Error = "exit status 1: " + printed
+					t.Output = printed
+					t.Reported = true
+					failed = true
 				default:
-					t.Status, t.Output, t.Reported, t.Changed = model.TaskOK, printed, true, t.Content != ""
+					t.Status = model.TaskOK
+					t.Output = printed
+					t.Reported = true
+					t.Changed = t.Content != ""
 				}
 			}
 			c.Done = true
@@ -175,7 +186,8 @@ func transcript(t *testing.T, secret string) []string {
 // and no diff depends on one.
 func TestTemplatesTellTheirAuthorNothingOfASecret(t *testing.T) {
 	t.Parallel()
-	one, other := transcript(t, "alpha-secret"), transcript(t, "bravo-hi")
+	one := transcript(t, "alpha-secret")
+	other := transcript(t, "bravo-hi")
 	if len(one) != len(other) || len(one) < 50 {
 		t.Fatalf("%d and %d responses", len(one), len(other))
 	}

@@ -174,9 +174,11 @@ func New(cfg Config) (*Server, error) {
 	if cfg.Limits == (limits.Limits{}) {
 		cfg.Limits = limits.Default()
 	}
-	cfg.Timeout, cfg.Root = cmp.Or(cfg.Timeout, 30*time.Second), cmp.Or(cfg.Root, "/api")
+	cfg.Timeout = cmp.Or(cfg.Timeout, 30*time.Second)
+	cfg.Root = cmp.Or(cfg.Root, "/api")
 	cfg.Fleet = cmp.Or(cfg.Fleet, &fleet.Index{})
-	cfg.MaxBody, cfg.MaxContent = cmp.Or(cfg.MaxBody, 1<<20), cmp.Or(cfg.MaxContent, 8<<20)
+	cfg.MaxBody = cmp.Or(cfg.MaxBody, 1<<20)
+	cfg.MaxContent = cmp.Or(cfg.MaxContent, 8<<20)
 	s := &Server{
 		cfg: admitted(cfg), matcher: spec.NewMatcher(spec.Routes()), endpoints: endpoints(), cross: http.NewCrossOriginProtection(),
 		passwords: auth.NewPasswords(cfg.Hasher, cfg.Limits, nil), guard: auth.NewGuard(), rates: newRates(), shares: newShares(cfg.Limits),

@@ -71,7 +71,8 @@ func (c *call) setting(r state.Reader, at scope, doc model.Setting, err error) (
 	if err != nil || len(doc.Value) == 0 {
 		return doc, err
 	}
-	sees, sent := at.role.May(auth.ReadSecret) && !c.flag("obfuscate", false), model.Sends(c.body, "value") && !bytes.Contains(c.body, []byte(model.MaskText))
+	sees := at.role.May(auth.ReadSecret) && !c.flag("obfuscate", false)
+	sent := model.Sends(c.body, "value") && !bytes.Contains(c.body, []byte(model.MaskText))
 	if sees && sent {
 		return doc, nil
 	}
@@ -95,7 +96,8 @@ func explainSetting(c *call, r state.Reader, at scope) (any, error) {
 	e, err := plan.Explain(r, at.owner, c.params["key"], see)
 	if err == nil && c.flag("check_use", false) && at.grants.role("", "").May(auth.Read) {
 		if keys, all := plan.OtherKeys(r, at.owner, e.Key, see); all && !slices.Contains(keys, e.Key) {
-			e.Unused, e.Similar = true, spec.Nearest(e.Key, keys)
+			e.Unused = true
+			e.Similar = spec.Nearest(e.Key, keys)
 		}
 	}
 	c.showsSecret = e.Secret && at.role.May(auth.ReadSecret) && !c.maskSecrets && !c.flag("obfuscate", false)

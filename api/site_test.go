@@ -95,7 +95,8 @@ func newSite(t testing.TB, change ...func(*api.Config)) *site {
 	server.Config = api.NewHTTPServer(handler, log)
 	server.Start()
 	t.Cleanup(server.Close)
-	s.url, s.server = server.URL+"/api", server
+	s.url = server.URL + "/api"
+	s.server = server
 	s.update(func(tx *state.Tx) error {
 		_, err := account.FirstStart(tx, "admin", cfg.Hasher.Hash(adminPassword))
 		return err
@@ -277,12 +278,13 @@ func (s *site) rowsLeft() map[string]int {
 	s.t.Helper()
 	out := map[string]int{}
 	site := map[string]bool{"user": true, "usage": true}
-	if err := state.Rows(s.db.Local(), func(r state.RawRow) error {
+	err := state.Rows(s.db.Local(), func(r state.RawRow) error {
 		if !strings.HasPrefix(r.Table, "_") && !site[r.Table] {
 			out[r.Table]++
 		}
 		return nil
-	}); err != nil {
+	})
+	if err != nil {
 		s.t.Fatalf("read the rows: %v", err)
 	}
 	return out

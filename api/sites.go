@@ -91,7 +91,8 @@ func applySite(c *call, tx *state.Tx, at scope, doc model.SiteWrites) (any, erro
 			if err != nil {
 				return titled(i, doc.Writes[i], err)
 			}
-			if unpacked += treeBytes(sub.tree); unpacked > filetree.MaxArchive {
+			unpacked += treeBytes(sub.tree)
+			if unpacked > filetree.MaxArchive {
 				return model.Errorf(model.TooLarge, "the trees have more than %d bytes together: apply the site in parts", filetree.MaxArchive)
 			}
 			created = append(created, sub.createdIDs(tx, where, result)...)
@@ -101,7 +102,8 @@ func applySite(c *call, tx *state.Tx, at scope, doc model.SiteWrites) (any, erro
 	if err != nil {
 		return nil, err
 	}
-	c.site, c.summary = doc.Site, "applied site "+doc.Site
+	c.site = doc.Site
+	c.summary = "applied site " + doc.Site
 	return orchestrate.RecordSite(tx, at.org.ID, doc.Site, created, doc.Forget)
 }
 
@@ -125,7 +127,9 @@ func (c *call) siteCall(tx *state.Tx, w model.SiteWrite) (*call, error) {
 	sub := &call{srv: c.srv, request: c.request, caller: c.caller, held: c.held, partOfSite: true}
 	sub.outcome = outcome{writer: c.writer, header: c.header, charged: c.charged}
 	sub.req = c.req.WithContext(c.req.Context())
-	sub.req.Method, sub.req.URL, sub.req.Header = w.Method, target, http.Header{"Prefer": c.req.Header.Values("Prefer")}
+	sub.req.Method = w.Method
+	sub.req.URL = target
+	sub.req.Header = http.Header{"Prefer": c.req.Header.Values("Prefer")}
 	if err := sub.find(); err != nil {
 		return nil, err
 	}
@@ -138,7 +142,8 @@ func (c *call) siteCall(tx *state.Tx, w model.SiteWrite) (*call, error) {
 		}
 	}
 	kind := sub.endpoint.body
-	if sub.body = w.Body; kind.isUpload() {
+	sub.body = w.Body
+	if kind.isUpload() {
 		sub.body = w.Content
 	}
 	switch limit := kind.limit(&c.srv.cfg); {
@@ -171,7 +176,9 @@ func (c *call) createdIDs(tx *state.Tx, at scope, result any) (ids []string) {
 	ownerID := at.owner.ID
 	if c.endpoint.inSite == createsInSite {
 		_ = json.Unmarshal(model.ToJSON(result), &doc) // it is a document
-		ownerID, ids, doc.Settings = doc.UUID, []string{doc.UUID}, nil
+		ownerID = doc.UUID
+		ids = []string{doc.UUID}
+		doc.Settings = nil
 	}
 	if !c.endpoint.body.isUpload() {
 		_ = json.Unmarshal(c.body, &doc) // a deletion has none

@@ -62,7 +62,8 @@ func servePipes(t *testing.T) *pipes {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	srv, ln := api.NewHTTPServer(a.Handler(), newLog()), newPipes()
+	srv := api.NewHTTPServer(a.Handler(), newLog())
+	ln := newPipes()
 	ended := make(chan error, 1)
 	go func() { ended <- srv.Serve(ln) }()
 	t.Cleanup(func() { _ = srv.Close(); <-ended })
@@ -77,7 +78,8 @@ func drip(c net.Conn, text string, piece int, every time.Duration) time.Duration
 		if _, err := io.WriteString(c, text[:n]); err != nil {
 			break
 		}
-		if text = text[n:]; len(text) > 0 {
+		text = text[n:]
+		if len(text) > 0 {
 			<-time.After(every)
 		}
 	}
@@ -108,7 +110,8 @@ func TestSlowBody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := servePipes(t).dial()
 		defer c.Close() //nolint:errcheck // a test's
-		start, sent := time.Now(), make(chan time.Duration, 1)
+		start := time.Now()
+		sent := make(chan time.Duration, 1)
 		go func() {
 			drip(c, headOf(1000), 1000, 0)
 			sent <- drip(c, `{"name": "`+strings.Repeat("a", 990), 1, time.Second)

@@ -45,7 +45,8 @@ func (s *site) onTheWire(text string) (statuses []int, bodies []string) {
 			return statuses, bodies
 		}
 		b, _ := io.ReadAll(resp.Body) // a response may be incomplete
-		statuses, bodies = append(statuses, resp.StatusCode), append(bodies, string(b))
+		statuses = append(statuses, resp.StatusCode)
+		bodies = append(bodies, string(b))
 		end()
 	}
 }

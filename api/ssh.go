@@ -129,7 +129,8 @@ func (c *call) scopeOfHost(r state.Reader, orgID, hostID string) (at scope, err 
 		return at, err
 	}
 	at.grants = c.caller.grantsOf(r, orgID)
-	at.role, at.owner = at.grants.role(at.env.ID, hostID), lookup.OwnerOf(at.host)
+	at.role = at.grants.role(at.env.ID, hostID)
+	at.owner = lookup.OwnerOf(at.host)
 	return at, nil
 }
 
@@ -155,7 +156,8 @@ func (c *call) openHostSession(view *state.View, at scope, account string, clien
 		},
 		OrgID: at.org.ID, EnvID: at.env.ID, HostID: at.host.ID, CallerID: c.caller.party(),
 	}
-	c.at, c.showsSecret = at, true
+	c.at = at
+	c.showsSecret = true
 	rec := c.record(at, strings.Join(c.segs, "/"))
 	rec.Message = fmt.Sprintf("asked for session %s as %s on %s/%s", row.ID, account, row.Environment, row.Host)
 	audit := func(tx *state.Tx) error {
@@ -220,14 +222,17 @@ func administers(r state.Reader, at scope, row *model.HostSessionRow) bool {
 }
 
 func listHostSessions(c *call, r state.Reader, at scope) (any, error) {
-	env, host, open := c.query.Get("environment"), c.query.Get("host"), c.flag("open", false)
+	env := c.query.Get("environment")
+	host := c.query.Get("host")
+	open := c.flag("open", false)
 	var docs []model.HostSession
 	for _, row := range state.List[model.HostSessionRow](r, model.ObjectsOf(at.org.ID)) {
 		if env != "" && env != row.Environment || host != "" && host != row.Host || open && !row.Ended.IsZero() {
 			continue
 		}
 		doc := row.HostSession
-		if doc.MayPlay = administers(r, at, row); doc.MayPlay || row.CallerID == c.caller.party() {
+		doc.MayPlay = administers(r, at, row)
+		if doc.MayPlay || row.CallerID == c.caller.party() {
 			docs = append(docs, doc)
 		}
 	}
@@ -266,9 +271,11 @@ func showRecording(c *call, view *state.View, at scope) (any, error) {
 	if !administers(view, at, row) {
 		return nil, model.Errorf(model.Forbidden, "recordings need the group admin at their host: ask an administrator of the organization")
 	}
-	c.at, c.showsSecret = at, true
+	c.at = at
+	c.showsSecret = true
 	if ofHost, gone := c.scopeOfHost(view, row.OrgID, row.HostID); gone == nil {
-		c.at, err = ofHost, c.checkSeesMachine(view, ofHost)
+		err = c.checkSeesMachine(view, ofHost)
+		c.at = ofHost
 	} else if !at.role.May(auth.ReadSecret) { // it is no longer known which secrets the machine had
 		err = model.Errorf(model.Forbidden, "the host was deleted, and its recordings may contain secrets that you may not see: ask an administrator of the organization")
 	}

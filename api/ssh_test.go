@@ -47,7 +47,8 @@ func withSessions(t testing.TB) func(*api.Config) {
 		relay, err := session.New(session.Config{
 			Store: onlyNode{c.Store}, Log: c.Log, Node: "n1", Dir: t.TempDir(), Limit: 1 << 30, DiskFull: func() bool { return false }, DialAgent: dialFakeMachine,
 		})
-		if c.Sessions = relay; err != nil {
+		c.Sessions = relay
+		if err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -74,9 +75,10 @@ func (s *site) seedSession() names {
 	l := s.mustSSH(s.admin)
 	_ = l.in.Close()
 	<-l.ended
-	if err := poll.Wait(s.t.Context(), "the end of the session", time.Minute, func(context.Context) (bool, error) {
+	err := poll.Wait(s.t.Context(), "the end of the session", time.Minute, func(context.Context) (bool, error) {
 		return len(state.Keys[model.HostSessionRow](s.db.Local(), model.UnclosedHostSessions)) == 0, nil
-	}); err != nil {
+	})
+	if err != nil {
 		s.t.Fatal(err)
 	}
 	return names{"hostsessions.recording.show:id": l.id, "hostsessions.kill:id": l.id}
@@ -97,7 +99,8 @@ func (s *site) ssh(c *client.Client) (*liveSession, error) {
 	l := &liveSession{in: in, out: out, ended: make(chan string, 1)}
 	go func() {
 		reason, err := c.RelaySSH(s.t.Context(), host(), "root", fromTest, toTest)
-		_, _ = fromTest.Close(), toTest.CloseWithError(err)
+		_ = fromTest.Close()
+		_ = toTest.CloseWithError(err)
 		l.ended <- reason
 	}()
 	if err := l.echo(); err != nil {
@@ -144,7 +147,8 @@ func TestRightsOfSessionsOnFakeMachine(t *testing.T) {
 		{"uwe", "users", "acme", "", unseen, unseen}, {"aude", "auditors", "acme", no, unseen, unseen}, {"rob", "readonly", "acme", no, unseen, unseen},
 		{"dora", "admin", "acme/Dev", "", "", ""}, {"otto", "admin", "acme/Other", unseen, unseen, unseen}, {"rita", "admin", "rival", unseen, unseen, unseen},
 	} {
-		user, other := s.user(c.name, c.group, c.where), s.mustSSH(s.admin)
+		user := s.user(c.name, c.group, c.where)
+		other := s.mustSSH(s.admin)
 		org, _, _ := strings.Cut(c.where, "/")
 		params := map[string]string{"org": org, "id": other.id}
 		var cast, list []byte
@@ -180,7 +184,9 @@ func (s *site) machineGetsSecret() {
 
 func TestSessionOnFakeMachineEndsWithRightLoginOrHost(t *testing.T) {
 	s := newSessionSite(t)
-	demoted, deleted, stays := s.mustSSH(s.user("uwe", "users", "acme")), s.mustSSH(s.user("ute", "users", "acme")), s.mustSSH(s.admin)
+	demoted := s.mustSSH(s.user("uwe", "users", "acme"))
+	deleted := s.mustSSH(s.user("ute", "users", "acme"))
+	stays := s.mustSSH(s.admin)
 	s.join("uwe", "auditors", "acme/Dev/web1")
 	s.play([]exchange{{"DELETE", "/users/ute", "", 204, ""}})
 	for _, l := range []*liveSession{demoted, deleted} {

@@ -26,7 +26,8 @@ func storedRequestEndpoints() map[string]endpoint {
 		return endpoint{need: auth.SeeName, secrets: noSecrets, overQuota: true, decides: true, write: write}
 	}
 	approve := deciding(approveRequest)
-	approve.prepare, approve.after = reviewToApprove, runApproved
+	approve.prepare = reviewToApprove
+	approve.after = runApproved
 	return map[string]endpoint{
 		"requests.list":     reading(auth.SeeName, noSecrets, listRequests),
 		"requests.show":     {need: auth.SeeName, secrets: holdsSecrets, run: showRequest},
@@ -102,7 +103,8 @@ func showRequest(c *call, view *state.View, at scope) (any, error) {
 		return nil, err
 	}
 	if err != nil {
-		doc.PlanError, doc.Actions = shorten(err.Error()), slices.DeleteFunc(doc.Actions, func(verb string) bool { return verb == "approve" })
+		doc.PlanError = shorten(err.Error())
+		doc.Actions = slices.DeleteFunc(doc.Actions, func(verb string) bool { return verb == "approve" })
 	}
 	return doc, nil
 }
@@ -283,7 +285,8 @@ func (c *call) loadBody(view *state.View, row *model.StoredRequestRow) error {
 	}
 	c.charged = row.OrgID
 	err := c.holdContent()
-	if c.charged = ""; err != nil {
+	c.charged = ""
+	if err != nil {
 		return err
 	}
 	var ok bool
@@ -324,7 +327,8 @@ func (s *Server) RunStoredRequests(ctx context.Context) {
 		idle, err := s.stepStored(ctx, ws, slow)
 		if err != nil && ctx.Err() == nil {
 			s.cfg.Log.Warn("a stored request cannot run yet", "error", err)
-			ws, idle = state.NewWatchSet(), time.Second
+			ws = state.NewWatchSet()
+			idle = time.Second
 		}
 		wait, cancel := context.WithTimeout(ctx, idle)
 		_ = ws.Wait(wait) // the next step follows in any case
@@ -344,7 +348,8 @@ func (s *Server) stepStored(ctx context.Context, ws *state.WatchSet, slow *limit
 		if served[row.OrgID] {
 			continue
 		}
-		served[row.OrgID], idle = true, 0
+		served[row.OrgID] = true
+		idle = 0
 		failed := slow.Do(row.OrgID, func() error {
 			if gate.IsDue(view, row) {
 				return s.runStored(ctx, view, row)

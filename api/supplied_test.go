@@ -37,7 +37,8 @@ func TestListOfHostsNeedsTheRightToReadThem(t *testing.T) {
 
 func TestValueBesideHostsOrSealedIsRefused(t *testing.T) {
 	t.Parallel()
-	at, sealed := inAcme+"/settings/", `"sealed": "0.`+strings.Repeat("A", 200)+`"`
+	at := inAcme + "/settings/"
+	sealed := `"sealed": "0.` + strings.Repeat("A", 200) + `"`
 	newSite(t).seed().play([]exchange{
 		{"POST", at, `{"key": "k", "value": "mine", "hosts": "*"}`, 400, "leave out hosts"},
 		{"POST", at, `{"key": "k", "value": "mine", ` + sealed + `}`, 400, "keep one"},

@@ -91,7 +91,8 @@ func imageEndpoints() map[string]endpoint {
 func platformDoc(c *call, r state.Reader, at scope, row *model.PlatformRow) model.Platform {
 	doc := document.Platform(r, row, c.show(at.role))
 	if info, ok := c.srv.cfg.Machines.Driver(doc.Driver.ClassName); ok {
-		doc.Driver.Name, doc.Driver.Description = info.Name, info.Text
+		doc.Driver.Name = info.Name
+		doc.Driver.Description = info.Text
 	}
 	return doc
 }

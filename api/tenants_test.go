@@ -70,7 +70,8 @@ func TestEveryRouteOfASuspendedOrganizationIsRefused(t *testing.T) {
 		t.Errorf("the index went from %d to %d", before, now)
 	}
 	for _, path := range []string{"/organizations/", "/account"} {
-		own, other := w.ask(members[0], "GET", path, "").Body.String(), w.ask(rival, "GET", path, "").Body.String()
+		own := w.ask(members[0], "GET", path, "").Body.String()
+		other := w.ask(rival, "GET", path, "").Body.String()
 		if !strings.Contains(own, "invoice 7") || strings.Contains(own, "secretKey") || strings.Contains(own, "Dev") || strings.Contains(own, "manage") || strings.Contains(other, "invoice") {
 			t.Errorf("%s: a member gets %s, another tenant %s", path, own, other)
 		}

@@ -40,7 +40,8 @@ func showTimeline(c *call, r state.Reader, at scope) (any, error) {
 	if q.kind != "" && !slices.Contains(kinds, q.kind) {
 		return nil, model.Errorf(model.Invalid, "kind is %.40q: give one of %s", q.kind, strings.Join(kinds, ", "))
 	}
-	if q.newest = true; !q.limited {
+	q.newest = true
+	if !q.limited {
 		q.most = timelineEntries
 	}
 	t := &timeline{c: c, r: r, at: at, q: q, entries: []spec.TimelineEntry{}}
@@ -81,7 +82,9 @@ func (t *timeline) scan(log string, f func(l state.LogRecord)) {
 
 // addEdits adds the audited writes to the host, and those elsewhere that changed it.
 func (t *timeline) addEdits() {
-	filter, rollouts := t.c.logFilter(t.at), map[string]*model.RolloutRow{} // by request
+	// By request.
+	filter := t.c.logFilter(t.at)
+	rollouts := map[string]*model.RolloutRow{}
 	t.eachRollout(func(ro *model.RolloutRow, _ *model.RolloutHostRow) { rollouts[ro.Cause.Request] = ro })
 	t.scan(auditLog(t.at), func(l state.LogRecord) {
 		rec, err := model.DecodeAudit(l.Data)
@@ -92,9 +95,11 @@ func (t *timeline) addEdits() {
 		if strings.HasPrefix(rec.Message, installerAudit) { // its reports are entries of the provisioning
 			return
 		}
-		at, e := l.Time, spec.TimelineEntry{Kind: spec.TimelineEdit, Actor: rec.Actor, Message: rec.Message}
+		at := l.Time
+		e := spec.TimelineEntry{Kind: spec.TimelineEdit, Actor: rec.Actor, Message: rec.Message}
 		if ro != nil {
-			at, e.Rollout = ro.Created, ro.ID
+			at = ro.Created
+			e.Rollout = ro.ID
 		}
 		if ro != nil && ro.Edit != nil && !ro.Reverts {
 			e.Message = ro.Title
@@ -163,11 +168,13 @@ func (t *timeline) addChanges() {
 		}
 		switch {
 		case !c.Done:
-			e.Result, e.Message = "pending", e.Message+"; "+agents.ChangeWaits(t.r, first, c)
+			e.Result = "pending"
+			e.Message = e.Message + "; " + agents.ChangeWaits(t.r, first, c)
 		case c.Failed() && c.Canceled:
 			e.Result = "canceled"
 		case c.Failed():
-			e.Result, e.Message = "failed", e.Message+t.failure(c)
+			e.Result = "failed"
+			e.Message = e.Message + t.failure(c)
 		}
 		if c.Done && !c.Started.IsZero() {
 			e.Millis = c.Ended.Sub(c.Started).Milliseconds()

@@ -59,7 +59,8 @@ func files(t *testing.T, file []byte) (names []string, contents map[string]strin
 			t.Fatal(err)
 		}
 		if f.Name != archive.SecretsFile {
-			names, contents[f.Name] = append(names, f.Name), plainDoc(t, string(f.Content))
+			names = append(names, f.Name)
+			contents[f.Name] = plainDoc(t, string(f.Content))
 		}
 	}
 }
@@ -69,8 +70,9 @@ func (s *site) seedAll(hosts int) {
 	s.t.Helper()
 	s.seed().seedTypes().seedRoutes("acme", "Dev", "web1", "web")
 	big := strings.Repeat("a line of a large file\n", 30_000) + "${port}\n"
-	if a := s.raw("POST", inAcme+"/applications/web/files/site.conf/content", "--B\r\nContent-Disposition: form-data; name=\"file\"; filename=\"x\"\r\n\r\n"+big+"\r\n--B--\r\n",
-		"Content-Type", "multipart/form-data; boundary=B"); a.status != 200 {
+	a := s.raw("POST", inAcme+"/applications/web/files/site.conf/content", "--B\r\nContent-Disposition: form-data; name=\"file\"; filename=\"x\"\r\n\r\n"+big+"\r\n--B--\r\n",
+		"Content-Type", "multipart/form-data; boundary=B")
+	if a.status != 200 {
 		s.t.Fatalf("upload: %d %s", a.status, a.body)
 	}
 	s.play([]exchange{
@@ -114,7 +116,8 @@ func (s *site) seedAll(hosts int) {
 // identifiers, indexes and times.
 func TestExportImportExport(t *testing.T) {
 	longSequence(t)
-	from, to := newSite(t), newSite(t)
+	from := newSite(t)
+	to := newSite(t)
 	from.seedAll(199)
 	file := from.export("acme", `{"passphrase": "`+passphrase+`"}`)
 	a := to.importFile(file, "", passphrase)
@@ -133,7 +136,8 @@ func TestExportImportExport(t *testing.T) {
 			t.Errorf("%s was\n%s\nand is\n%s", name, was[name], is[name])
 		}
 	}
-	fromRows, toRows := from.countRows(), to.countRows()
+	fromRows := from.countRows()
+	toRows := to.countRows()
 	for table, why := range inFile() {
 		if why == "" && (fromRows[table] == 0 || fromRows[table] != toRows[table]) {
 			t.Errorf("%d rows of table %s became %d", fromRows[table], table, toRows[table])
@@ -143,7 +147,8 @@ func TestExportImportExport(t *testing.T) {
 		"/roles/fronts", "/webhooks/hook", "/notifications/chat", "/applications/web/gits/site", "/hostgroups/all", "/orchestrations/roll", "/pipelines/release", "/orchestrations/roll/handlers/",
 		"/settings/", "/tree/settings/", "/applications/web/files/site.conf/content", "/applications/web/parameters/Key",
 		"/environments/Many%20%281%29/hosts/host%20042/applications/web/files/site.conf", "/environments/Dev/groups/users"} {
-		a, b := from.raw("GET", inAcme+path, ""), to.raw("GET", inAcme+path, "")
+		a := from.raw("GET", inAcme+path, "")
+		b := to.raw("GET", inAcme+path, "")
 		if a.status != 200 || b.status != 200 || plainDoc(t, a.body) != plainDoc(t, b.body) {
 			t.Errorf("%s was\n%d %.500s\nand is\n%d %.500s", path, a.status, a.body, b.status, b.body)
 		}

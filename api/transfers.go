@@ -38,7 +38,8 @@ func exportOrganization(c *call, view *state.View, at scope, seal transfer.Seal)
 		return nil, err
 	}
 	rec := c.record(at, "organizations/"+at.org.Name)
-	rec.Message, rec.Read = "exported the organization", seal.Passphrase != "" || len(seal.Recipients) > 0
+	rec.Message = "exported the organization"
+	rec.Read = seal.Passphrase != "" || len(seal.Recipients) > 0
 	err := c.srv.cfg.Store.Update(c.req.Context(), func(tx *state.Tx) error {
 		tx.SetActor(c.caller.name)
 		if err := c.caller.checkStillValid(tx); err != nil {

@@ -51,7 +51,8 @@ func jsonFields(t reflect.Type) map[string]reflect.StructField {
 // compared with their declared types in all tests: see checked.
 func TestHandlersDecodeTheDeclaredBodies(t *testing.T) {
 	longSequence(t)
-	w, tried := newHostileSite(t), 0
+	w := newHostileSite(t)
+	tried := 0
 	turnedOff := []string{"account.register", "account.identities.link"}
 	for _, r := range spec.Routes() {
 		if takes(r) != "object" || r.Section == "Cluster" || slices.Contains(turnedOff, r.Name) { // this server has no cluster
@@ -69,7 +70,8 @@ func TestHandlersDecodeTheDeclaredBodies(t *testing.T) {
 			doc := maps.Clone(valid)
 			doc[name] = map[string]any{}
 			a := w.send(r.Method, path, string(model.ToJSON(doc)))
-			if tried++; a.Code != http.StatusBadRequest || !strings.Contains(problem(a), name) {
+			tried++
+			if a.Code != http.StatusBadRequest || !strings.Contains(problem(a), name) {
 				t.Errorf("%s does not read %s of %s: %d %.200s", r.Name, name, r.Body, a.Code, a.Body)
 			}
 		}
@@ -81,7 +83,8 @@ func TestHandlersDecodeTheDeclaredBodies(t *testing.T) {
 
 func TestUpdatesIgnoreReadOnlyFields(t *testing.T) {
 	t.Parallel()
-	w, tried := newHostileSite(t), 0
+	w := newHostileSite(t)
+	tried := 0
 	for _, r := range spec.Routes() {
 		if r.Body.Type == nil || !strings.HasSuffix(r.Name, ".update") {
 			continue
@@ -108,7 +111,8 @@ func TestUpdatesIgnoreReadOnlyFields(t *testing.T) {
 			doc[name] = forged
 			a := w.send(r.Method, path, string(model.ToJSON(doc)))
 			var got map[string]json.RawMessage
-			if tried++; json.Unmarshal(a.Body.Bytes(), &got) != nil || a.Code != http.StatusOK || bytes.Equal(got[name], model.ToJSON(forged)) {
+			tried++
+			if json.Unmarshal(a.Body.Bytes(), &got) != nil || a.Code != http.StatusOK || bytes.Equal(got[name], model.ToJSON(forged)) {
 				t.Errorf("%s with another %s: %d %.300s", r.Name, name, a.Code, a.Body)
 			}
 		}
@@ -132,7 +136,8 @@ func isReadOnly(t *testing.T, body reflect.Type, name string) bool {
 // with empty bodies, so the server may refuse them.
 func TestEveryTypedMethodReachesItsRoute(t *testing.T) {
 	longSequence(t)
-	w, succeeded := newHostileSite(t), 0
+	w := newHostileSite(t)
+	succeeded := 0
 	var sent *http.Request
 	cfg := client.Config{URL: w.url, User: "admin", Password: adminPassword, HTTP: &http.Client{Transport: lastRequest{&sent}}}
 	for _, r := range spec.Routes() {
@@ -210,7 +215,8 @@ func must[T any](result T, err error) func(t *testing.T) T {
 
 func TestTypedMethodsWriteAndRead(t *testing.T) {
 	t.Parallel()
-	c, ctx := newSite(t).admin, t.Context()
+	c := newSite(t).admin
+	ctx := t.Context()
 	must(c.CreateOrganization(ctx, model.Organization{Name: "acme"}))(t)
 	must(c.CreateEnvironment(ctx, "acme", model.Environment{Name: "Live"}))(t)
 	must(c.CreateApplication(ctx, "acme", model.Application{Name: "web", Files: []model.File{{Name: "conf", Path: "/etc/web.conf"}}}))(t)

@@ -79,7 +79,9 @@ func (c *call) checkIgnoredFields(result any) error {
 			_ = json.Unmarshal(model.ToJSON(result), &stored) // it is an object
 		}
 		var given, have any
-		_, _ = json.Unmarshal(sent[f.Name], &given), json.Unmarshal(stored[f.Name], &have) // a missing field is nil
+		// A missing field is nil.
+		_ = json.Unmarshal(sent[f.Name], &given)
+		_ = json.Unmarshal(stored[f.Name], &have)
 		if describes(given, have) {
 			continue
 		}

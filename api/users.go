@@ -98,7 +98,8 @@ func (c *call) verifyPassword(password string) error {
 	if err != nil {
 		return rateLimitError(err)
 	}
-	if a.Done(right); !right {
+	a.Done(right)
+	if !right {
 		return model.Errorf(model.Forbidden, "that is not your present password")
 	}
 	return nil

@@ -20,7 +20,8 @@ func TestWebhookRun(t *testing.T) {
 	var body, signature string
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		b, _ := io.ReadAll(r.Body)
-		body, signature = string(b), r.Header.Get("webhook-signature")
+		body = string(b)
+		signature = r.Header.Get("webhook-signature")
 		_, _ = io.WriteString(w, `{"state": "started"}`)
 	}))
 	defer server.Close()

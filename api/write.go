@@ -225,7 +225,8 @@ func (c *call) namingHosts(r state.Reader, at scope, err error) error {
 	if !errors.As(err, &used) || at.org == nil {
 		return err
 	}
-	out, more := &model.Error{Code: used.Refused.Code, Messages: slices.Clone(used.Refused.Messages), Err: used.Refused.Err}, 0
+	out := &model.Error{Code: used.Refused.Code, Messages: slices.Clone(used.Refused.Messages), Err: used.Refused.Err}
+	more := 0
 	may := at.mayRead
 	for _, h := range used.Hosts {
 		if !may(h) || len(out.Messages) > maxNamed {

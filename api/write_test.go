@@ -115,7 +115,8 @@ func TestReplayNeedsRights(t *testing.T) {
 		{"no administrator any more", "admin", "acme", "POST", "/organizations/acme/access", "", func(who string) { s.group("acme", "admin", "admin"); s.join(who, "users", "acme") }, 403},
 		{"removed, of what had no response", "users", "acme", "DELETE", inDev + "/settings/k0", "", func(string) { s.group("acme", "users") }, 204},
 	} {
-		who, key := "sender"+string(rune('a'+i)), aKey+string(rune('a'+i))
+		who := "sender" + string(rune('a'+i))
+		key := aKey + string(rune('a'+i))
 		s.user(who, c.group, c.where)
 		auth := basicAuth(who, who+"-password")
 		first := s.keyed(c.method, c.path, c.body, key, "Authorization", auth)

@@ -211,7 +211,8 @@ func (n *Node) RotateCA(ctx context.Context) error {
 
 // rotatedSince reports whether a rotation has ended after a step, with all that follows from it.
 func rotatedSince(r state.Reader, step int) bool {
-	row, keys := authorityOf(r), keyStatusOf(r)
+	row := authorityOf(r)
+	keys := keyStatusOf(r)
 	gossip, err := getSealed[gossipRing](r, gossipRingKey)
 	return row.Step > step && row.Phase == "" && !keys.Rotating && !siteResealing(r) && err == nil && !gossip.Asked && !gossip.rotating()
 }
@@ -238,7 +239,9 @@ func (n *Node) proposeAuthority(ctx context.Context, update func(context.Context
 		if row.Step != from.Step {
 			return nil
 		}
-		row.Step, row.Phase, row.Other = row.Step+1, phaseTrust, next.Fingerprint()
+		row.Step = row.Step + 1
+		row.Phase = phaseTrust
+		row.Other = next.Fingerprint()
 		return state.Put(tx, &row)
 	})
 }
@@ -268,7 +271,8 @@ func (n *Node) rotateAuthorities(ctx context.Context, lead *Lead) error {
 		if row.Phase == "" {
 			return 0, nil
 		}
-		members, pause := n.Members(), min(n.cfg.Timing.Reconcile, 200*time.Millisecond)
+		members := n.Members()
+		pause := min(n.cfg.Timing.Reconcile, 200*time.Millisecond)
 		switch behind, lost := n.membersBehind(ctx, members, row); {
 		case lost:
 			return pause, n.proposeAuthority(ctx, lead.Update, row)
@@ -293,18 +297,23 @@ func (n *Node) nextPhase(tx *state.Tx, row authorityRow) (err error) {
 		row.Phase, row.Active, row.Other, row.Since = phaseIssue, row.Other, row.Active, tx.Now()
 		err = revokeJoinTokens(tx) // they pin the old authority
 	case phaseIssue:
-		row.Phase, row.Other = phaseRetire, ""
+		row.Phase = phaseRetire
+		row.Other = ""
 	case phaseRetire:
 		if keys.Next != "" { // it was distributed while the old authority was trusted
 			return nil
 		}
-		row.Phase, row.OldKey, keys.Asked = phaseKeys, keys.Active, true
+		row.Phase = phaseKeys
+		row.OldKey = keys.Active
+		keys.Asked = true
 		err = state.PutClusterKeys(tx, keys)
 	case phaseKeys:
 		if keys.Active == row.OldKey || siteResealing(tx) {
 			return nil
 		}
-		row.Phase, row.OldKey, row.BusKey = "", "", keys.Active
+		row.Phase = ""
+		row.OldKey = ""
+		row.BusKey = keys.Active
 		if err = errors.Join(state.RotateDataKey(tx, state.DomainSite), state.RotateDataKey(tx, state.DomainCluster)); err == nil {
 			err = errors.Join(n.deriveBusAuthority(tx, row.BusKey), askForGossipKey(tx))
 		}

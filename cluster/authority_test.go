@@ -172,7 +172,8 @@ func waitForNewCA(t *testing.T, c *clustertest.Cluster, old string) {
 func TestRotationOfCAWaitsForMemberAndContinuesAfterLeaderDies(t *testing.T) {
 	t.Parallel()
 	c := clustertest.New(t, 3)
-	old, down := c.Node(0).Fingerprint(), c.FollowerIndex()
+	old := c.Node(0).Fingerprint()
+	down := c.FollowerIndex()
 	startRotationWithout(t, c, down)
 	c.Start() // joins in the middle
 	leader := c.LeaderIndex()
@@ -186,7 +187,8 @@ func TestRotationOfCAWaitsForMemberAndContinuesAfterLeaderDies(t *testing.T) {
 func TestNodeThatWasRemovedDuringRotationOfCASaysWhatToDo(t *testing.T) {
 	t.Parallel()
 	c := clustertest.New(t, 3)
-	old, down := c.Node(0).Fingerprint(), c.FollowerIndex()
+	old := c.Node(0).Fingerprint()
+	down := c.FollowerIndex()
 	startRotationWithout(t, c, down)
 	name := fmt.Sprint("node-", down)
 	poll.Until(t, "the removal", func() bool {
@@ -202,7 +204,8 @@ func TestNodeThatWasRemovedDuringRotationOfCASaysWhatToDo(t *testing.T) {
 
 func TestEveryPinOfTheBusWorksAfterRestoreOfSnapshotFromBeforeRotation(t *testing.T) {
 	t.Parallel()
-	c, other := clustertest.New(t, 1), clustertest.New(t, 1)
+	c := clustertest.New(t, 1)
+	other := clustertest.New(t, 1)
 	n := c.Node(0)
 	pins := []string{busPin(t, n)}
 	before := saveSnapshot(t, n)
@@ -210,7 +213,8 @@ func TestEveryPinOfTheBusWorksAfterRestoreOfSnapshotFromBeforeRotation(t *testin
 		rotateCA(t, n)
 		pins = append(pins, busPin(t, n))
 	}
-	after, nodes := saveSnapshot(t, n), n.Fingerprint()
+	after := saveSnapshot(t, n)
+	nodes := n.Fingerprint()
 	check := func(when string, n *cluster.Node, current string) {
 		t.Helper()
 		poll.Until(t, "the authority "+when, func() bool { return cluster.BusFingerprint(n.Local()) == current })

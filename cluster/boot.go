@@ -125,7 +125,8 @@ func (n *Node) updateRecord(change func(r *record)) error {
 	n.record.mu.Lock()
 	defer n.record.mu.Unlock()
 	next := n.record.record
-	if change(&next); reflect.DeepEqual(next, n.record.record) {
+	change(&next)
+	if reflect.DeepEqual(next, n.record.record) {
 		return nil
 	}
 	if err := next.write(n.cfg.DataDir); err != nil {
@@ -149,7 +150,8 @@ type identity struct {
 
 // prepare reads the identity of the member that the data directory belongs to, or creates it.
 func prepare(ctx context.Context, cfg Config, self peerAddr) (*identity, error) {
-	path, pkiDir := recordPath(cfg.DataDir), filepath.Join(cfg.DataDir, "pki")
+	path := recordPath(cfg.DataDir)
+	pkiDir := filepath.Join(cfg.DataDir, "pki")
 	text, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		if _, err := os.Stat(filepath.Join(cfg.DataDir, "raft")); err == nil {
@@ -200,7 +202,8 @@ func newIdentity(ctx context.Context, cfg Config, self peerAddr, pkiDir string) 
 		b, err = join(ctx, cfg, self, instance)
 	case boot.Expect > 1:
 		if b, err = joinOrFound(ctx, cfg, self, instance); err == nil {
-			b.Expect, b.Seeds = boot.Expect, boot.Join
+			b.Expect = boot.Expect
+			b.Seeds = boot.Join
 		}
 	default:
 		b, err = found(cfg.Name)
@@ -214,7 +217,9 @@ func newIdentity(ctx context.Context, cfg Config, self peerAddr, pkiDir string) 
 	if b.id, err = b.cas[0].Issue(pki.Subject{Name: cfg.Name, Instance: instance}, b.clock.Add(cfg.CertLife)); err != nil {
 		return nil, err
 	}
-	b.ClusterID, b.Instance, b.fresh = b.id.ClusterID, instance, true
+	b.ClusterID = b.id.ClusterID
+	b.Instance = instance
+	b.fresh = true
 	if err := errors.Join(b.cas.Save(pkiDir), b.id.Save(pkiDir)); err != nil {
 		return nil, err
 	}

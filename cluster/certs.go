@@ -18,7 +18,8 @@ func (n *Node) certificateRenewer() func(context.Context) {
 			failed = 0
 			return
 		}
-		if failed++; failed&(failed-1) == 0 { // log with increasing intervals
+		failed++
+		if failed&(failed-1) == 0 { // log with increasing intervals
 			n.log.Warn("this node's certificate could not be renewed yet", "expires", n.id.Identity().Expires(), "error", err)
 		}
 	}
@@ -31,7 +32,8 @@ const clockSlack = 24 * time.Hour
 // The members' clocks decide together. Without a majority of them a certificate is only extended: one that is too short
 // would cut the node off from those that can correct it.
 func (n *Node) renewCertificate(ctx context.Context) error {
-	life, expires := n.cfg.CertLife, n.id.Identity().Expires()
+	life := n.cfg.CertLife
+	expires := n.id.Identity().Expires()
 	tooShort := func(now time.Time) bool { return expires.Sub(now) < life/3 }
 	tooLong := func(now time.Time) bool { return expires.Sub(now) > life+clockSlack }
 	if own := n.cfg.Now(); !tooShort(own) && !tooLong(own) && !tooShort(n.now()) {

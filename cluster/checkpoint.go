@@ -120,7 +120,8 @@ func (n *Node) streamCheckpoint(dir string) (io.ReadCloser, int64, error) {
 			ended()
 			return nil, 0, err
 		}
-		t.dir, t.size = dir, int64(size)
+		t.dir = dir
+		t.size = int64(size)
 	}
 	return transfer{pipe(write), ended}, t.size, nil
 }

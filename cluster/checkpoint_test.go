@@ -24,7 +24,10 @@ const diskRows = 200
 
 // onDisk makes nodes write rows to disk early, and keep few entries after a snapshot.
 func onDisk() clustertest.Option {
-	return clustertest.WithConfig(func(_ int, cfg *cluster.Config) { cfg.Timing.BufferBytes, cfg.Timing.TrailingLogs = 8<<10, 2 })
+	return clustertest.WithConfig(func(_ int, cfg *cluster.Config) {
+		cfg.Timing.BufferBytes = 8 << 10
+		cfg.Timing.TrailingLogs = 2
+	})
 }
 
 // putRows sets all rows to values that depend on round.
@@ -124,10 +127,12 @@ func leaveBehind(t *testing.T, c *clustertest.Cluster, round int) {
 // The follower crashes when it has stored a received snapshot, and still has its old log.
 func TestFollowerContinuesAfterCrashDuringTransfer(t *testing.T) {
 	t.Parallel()
-	image, copied := filepath.Join(t.TempDir(), "raft"), make(chan error, 1)
+	image := filepath.Join(t.TempDir(), "raft")
+	copied := make(chan error, 1)
 	var once sync.Once
 	c := clustertest.New(t, 3, onDisk(), clustertest.WithStore(storage.Bolt), clustertest.WithConfig(func(i int, cfg *cluster.Config) {
-		if dir := filepath.Join(cfg.DataDir, "raft"); i == 2 {
+		dir := filepath.Join(cfg.DataDir, "raft")
+		if i == 2 {
 			cfg.RaftStore = storage.WAL // it allows no gaps
 			cfg.BeforeWrite = func() {
 				if streams, _ := filepath.Glob(filepath.Join(dir, "snapshots", "*[0-9]", "state.bin")); len(streams) > 0 {

@@ -153,7 +153,8 @@ func (n *Node) ResetTime(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	voters, agree := []Member{}, 1
+	voters := []Member{}
+	agree := 1
 	for _, s := range n.otherVoters() {
 		voters = append(voters, memberOf(s))
 	}

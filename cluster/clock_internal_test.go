@@ -23,7 +23,8 @@ func TestClockRunsSlowerWhenAhead(t *testing.T) {
 						if now.Before(latest) || now.Before(time.Now()) {
 							t.Fatalf("after %s comes %s, by the clock it is %s", latest, now, time.Now())
 						}
-						if latest = now; often {
+						latest = now
+						if often {
 							c.set(now.UnixNano())
 						}
 					}

@@ -89,7 +89,9 @@ func TestTimeThatIsAheadIsReportedAndCanBeReset(t *testing.T) {
 	t.Parallel()
 	const month = 30 * 24 * time.Hour
 	c := clustertest.New(t, 3, clustertest.LongAttempts(), clustertest.WithConfig(func(_ int, cfg *cluster.Config) {
-		cfg.Timing.Heartbeat, cfg.Timing.LeaderLease = 5*time.Second, 5*time.Second // a leader that is lost in a reset stops
+		// A leader that is lost in a reset stops.
+		cfg.Timing.Heartbeat = 5 * time.Second
+		cfg.Timing.LeaderLease = 5 * time.Second
 	}))
 	l, f, down := leaderAndOthers(c)
 	expectProblem := func(text string) {

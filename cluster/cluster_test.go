@@ -48,7 +48,8 @@ func TestAnyNodeWritesAndReads(t *testing.T) {
 	c := clustertest.New(t, 3)
 	ctx := t.Context()
 	for i := range 30 {
-		w, r := c.Node(i%3), c.Node((i+1)%3)
+		w := c.Node(i % 3)
+		r := c.Node((i + 1) % 3)
 		if err := w.Update(ctx, put("x", i)); err != nil {
 			t.Fatalf("writing on %s: %v", w.Name(), err)
 		}
@@ -152,7 +153,9 @@ func testLeaderKilledUnderLoad(t *testing.T, store string) {
 	}
 	for w := range acked {
 		got := int64(count(v, fmt.Sprint(w)))
-		if a, u := acked[w].Load(), unknown[w].Load(); got < a || got > a+u {
+		a := acked[w].Load()
+		u := unknown[w].Load()
+		if got < a || got > a+u {
 			t.Errorf("writer %d: %d in the state, %d acknowledged, %d unknown", w, got, a, u)
 		}
 	}
@@ -378,7 +381,8 @@ func TestShutdownHandsOver(t *testing.T) {
 	t.Parallel()
 	c := clustertest.New(t, 3, clustertest.WithConfig(func(i int, cfg *cluster.Config) {
 		if i > 0 {
-			cfg.Timing.Heartbeat, cfg.Timing.LeaderLease = time.Hour, time.Hour
+			cfg.Timing.Heartbeat = time.Hour
+			cfg.Timing.LeaderLease = time.Hour
 		}
 	}))
 	if l := c.LeaderIndex(); l != 0 {

@@ -73,7 +73,8 @@ func blockedCluster(t *testing.T, timing func(*cluster.Timing)) (c *clustertest.
 		cfg.Timing.SlowWrite = time.Hour
 		timing(&cfg.Timing)
 	}))
-	leader, follower = c.LeaderIndex(), c.FollowerIndex()
+	leader = c.LeaderIndex()
+	follower = c.FollowerIndex()
 	return c, leader, follower, c.HoldDisk(leader)
 }
 
@@ -185,7 +186,8 @@ func TestRepeatedCommitTakesEffectOnce(t *testing.T) {
 	t.Parallel()
 	c := clustertest.New(t, 3)
 	for i, n := range c.Nodes() {
-		name, tries := fmt.Sprint("x", i), 0
+		name := fmt.Sprint("x", i)
+		tries := 0
 		err := n.UpdateWithFaults(t.Context(), nil, func(try int) bool { tries++; return try < 3 }, increment(name))
 		if err != nil {
 			t.Fatal(err)
@@ -204,10 +206,12 @@ func TestRepeatedCommitTakesEffectOnce(t *testing.T) {
 func TestRepeatedCommitTakesEffectOnceAfterLeaderChange(t *testing.T) {
 	t.Parallel()
 	c := clustertest.New(t, 3)
-	l, f := c.LeaderIndex(), c.FollowerIndex()
+	l := c.LeaderIndex()
+	f := c.FollowerIndex()
 	tries := 0
 	err := c.Node(f).UpdateWithFaults(t.Context(), nil, func(try int) bool {
-		if tries++; try > 0 {
+		tries++
+		if try > 0 {
 			return false
 		}
 		c.Kill(l)
@@ -230,9 +234,11 @@ func TestTooOldCommitRunsAgain(t *testing.T) {
 	t.Parallel()
 	c := clustertest.New(t, 3)
 	for i, n := range c.Nodes() {
-		name, runs := fmt.Sprint("x", i), 0
+		name := fmt.Sprint("x", i)
+		runs := 0
 		err := n.Update(t.Context(), func(tx *state.Tx) error {
-			if runs++; runs == 1 {
+			runs++
+			if runs == 1 {
 				if err := c.Leader().NewEpoch(); err != nil {
 					return err
 				}
@@ -257,7 +263,8 @@ func TestRepeatedTooOldCommitIsUnknown(t *testing.T) {
 	t.Parallel()
 	c := clustertest.New(t, 3)
 	for i, n := range c.Nodes() {
-		name, runs := fmt.Sprint("x", i), 0
+		name := fmt.Sprint("x", i)
+		runs := 0
 		err := n.UpdateWithFaults(t.Context(), func(try int) bool {
 			if try > 0 {
 				return false

@@ -140,13 +140,15 @@ func (c Config) withDefaults() (Config, error) {
 	if c.Bootstrap.Expect > 1 && c.Bootstrap.Token != "" {
 		return c, errors.New("a node either creates a cluster with others or joins one: give an expected number or a join token, not both")
 	}
-	if setDefault(&c.RaftStore, cmp.Or(storage.StoreIn(filepath.Join(c.DataDir, "raft")), storage.WAL)); c.RaftStore != storage.Bolt && c.RaftStore != storage.WAL {
+	setDefault(&c.RaftStore, cmp.Or(storage.StoreIn(filepath.Join(c.DataDir, "raft")), storage.WAL))
+	if c.RaftStore != storage.Bolt && c.RaftStore != storage.WAL {
 		return c, fmt.Errorf("%q is not a store of the raft log: choose %s or %s", c.RaftStore, storage.Bolt, storage.WAL)
 	}
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)
 	}
-	c.Timing, c.Autopilot = c.Timing.withDefaults(), c.Autopilot.withDefaults()
+	c.Timing = c.Timing.withDefaults()
+	c.Autopilot = c.Autopilot.withDefaults()
 	setDefault(&c.Schema, int(state.Schema))
 	setDefault(&c.GossipKeyLife, 30*24*time.Hour)
 	setDefault(&c.CertLife, pki.DefaultLife)

@@ -17,7 +17,8 @@ const (
 
 // collectContents is a duty that deletes contents which no row refers to.
 func (n *Node) collectContents(ctx context.Context, lead *Lead) error {
-	every, local := n.cfg.Timing.Collect, n.Local()
+	local := n.Local()
+	every := n.cfg.Timing.Collect
 	rest := max(state.NextCollection(local).Sub(local.Now()), min(collectFirst, every))
 	for pause(ctx, min(rest, collectLatest*every)) {
 		view, err := lead.View(ctx)
@@ -31,7 +32,8 @@ func (n *Node) collectContents(ctx context.Context, lead *Lead) error {
 		}
 		took := time.Since(began)
 		n.log.Info("swept contents", "took", took.Round(time.Millisecond).String(), "deleted", got.Deleted)
-		if rest = min(max(collectRest*took, every), collectLatest*every); took < collectRemembers {
+		rest = min(max(collectRest*took, every), collectLatest*every)
+		if took < collectRemembers {
 			continue
 		}
 		if err := lead.Update(ctx, func(tx *state.Tx) error { return state.PutNextCollection(tx, tx.Now().Add(rest)) }); err != nil {

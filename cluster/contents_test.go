@@ -15,7 +15,8 @@ import (
 func TestContentsWithoutRowAreDeleted(t *testing.T) {
 	t.Parallel()
 	c := clustertest.New(t, 3, clustertest.WithConfig(func(_ int, cfg *cluster.Config) {
-		cfg.Timing.Collect, cfg.Timing.ContentAge = 100*time.Millisecond, time.Second
+		cfg.Timing.Collect = 100 * time.Millisecond
+		cfg.Timing.ContentAge = time.Second
 	}), withNotes())
 	waitKey(t, c)
 	stage := func(text string) string {
@@ -30,10 +31,12 @@ func TestContentsWithoutRowAreDeleted(t *testing.T) {
 		_, ok := state.Content(n.Local(), "acme", digest)
 		return ok
 	}
-	named, lost := stage("named"), stage("lost")
-	if err := c.Node(1).Update(t.Context(), func(tx *state.Tx) error {
+	named := stage("named")
+	lost := stage("lost")
+	err := c.Node(1).Update(t.Context(), func(tx *state.Tx) error {
 		return state.Put(tx, &secretNote{ID: "x", Org: "acme", Text: "it has " + named})
-	}); err != nil {
+	})
+	if err != nil {
 		t.Fatal(err)
 	}
 	poll.Until(t, "the content that no row names to go", func() bool {

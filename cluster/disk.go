@@ -14,7 +14,8 @@ import (
 // diskChecker returns a function that checks the disk and transfers the leadership if there is a problem, since
 // all nodes wait for the leader's disk.
 func (n *Node) diskChecker() func(context.Context) {
-	w, logged := n.disk.Disk, ""
+	w := n.disk.Disk
+	logged := ""
 	return func(ctx context.Context) {
 		n.checkSpace()
 		n.store.RefuseGrowth(n.noRoom())

@@ -96,7 +96,8 @@ func (n *Node) mustElect(ctx context.Context, gone string) bool {
 		return false
 	}
 	self := n.info()
-	agree, best := 1, true
+	agree := 1
+	best := true
 	others, _ := n.askVoters(ctx, func(name string) bool { return name != gone })
 	for _, o := range others {
 		if o.Term > self.Term { // it has begun an election
@@ -114,7 +115,10 @@ func (n *Node) mustElect(ctx context.Context, gone string) bool {
 // checks its last contact as soon as the timeout becomes shorter, and there was none yet.
 func (n *Node) electAtOnce() {
 	for _, d := range []time.Duration{n.cfg.Timing.Heartbeat + time.Millisecond, n.cfg.Timing.Heartbeat} {
-		n.reload(func(rc *raft.ReloadableConfig) { rc.HeartbeatTimeout, rc.ElectionTimeout = d, d })
+		n.reload(func(rc *raft.ReloadableConfig) {
+			rc.HeartbeatTimeout = d
+			rc.ElectionTimeout = d
+		})
 	}
 }
 

@@ -14,7 +14,8 @@ func TestElectionBeginsEarlyWhenLeaderProcessEnds(t *testing.T) {
 	t.Parallel()
 	c := clustertest.New(t, 3, clustertest.WithConfig(func(i int, cfg *cluster.Config) {
 		if i > 0 {
-			cfg.Timing.Heartbeat, cfg.Timing.LeaderLease = time.Hour, time.Hour
+			cfg.Timing.Heartbeat = time.Hour
+			cfg.Timing.LeaderLease = time.Hour
 		}
 	}))
 	if l := c.LeaderIndex(); l != 0 {

@@ -50,7 +50,8 @@ func (c *faultInjector) read(r state.Reader, object string) observation {
 	if c.kind == opWrite {
 		s.register = old.register
 	} else {
-		s.list, s.length = old.list, old.length
+		s.list = old.list
+		s.length = old.length
 	}
 	return s
 }

@@ -85,7 +85,10 @@ func TestCheckerDetectsInjectedFaults(t *testing.T) {
 				l := newLoad(t, c)
 				names++
 				l.name = fmt.Sprint("cheat-", names, "-")
-				l.injector.fault, l.injector.kind, l.injector.every, l.injector.old = fault, kind, 10, map[string]observation{}
+				l.injector.fault = fault
+				l.injector.kind = kind
+				l.injector.every = 10
+				l.injector.old = map[string]observation{}
 				wrong := run(t, l)
 				if wrong == 0 && fault != "" {
 					t.Errorf("%d faults were injected, but all %d histories are correct", l.injector.injected.Load(), len(l.all))

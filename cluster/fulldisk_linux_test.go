@@ -171,7 +171,8 @@ func TestFullDiskDuringFlushAndSnapshot(t *testing.T) {
 	t.Parallel()
 	disk := smallDisk(t)
 	c := clustertest.New(t, 1, onDisk(), clustertest.WithConfig(func(_ int, cfg *cluster.Config) {
-		cfg.DataDir, cfg.Timing.SegmentBytes = filepath.Join(disk, "data"), 1<<20
+		cfg.DataDir = filepath.Join(disk, "data")
+		cfg.Timing.SegmentBytes = 1 << 20
 	}))
 	n := c.Node(0)
 	putRows(t, n, 1)

@@ -111,11 +111,15 @@ func stepGossipKeys(tx *state.Tx, from *gossipRing) error {
 	next := *now
 	switch {
 	case now.Next != nil:
-		next.Keys, next.Next, next.Since = [][]byte{now.Next, now.Keys[0]}, nil, tx.Now()
+		next.Keys = [][]byte{now.Next, now.Keys[0]}
+		next.Next = nil
+		next.Since = tx.Now()
 	case len(now.Keys) > 1:
-		next.Keys, next.Round = now.Keys[:1], now.Round+1
+		next.Keys = now.Keys[:1]
+		next.Round = now.Round + 1
 	default:
-		next.Next, next.Asked = make([]byte, 32), false
+		next.Next = make([]byte, 32)
+		next.Asked = false
 		_, _ = rand.Read(next.Next) // never fails
 	}
 	return state.Put(tx, &next)
@@ -123,7 +127,8 @@ func stepGossipKeys(tx *state.Tx, from *gossipRing) error {
 
 // allUseGossipKeys reports whether every member that answers uses these keys.
 func (n *Node) allUseGossipKeys(ctx context.Context, r *gossipRing) bool {
-	want, all := keyIDs(r.known()), true
+	want := keyIDs(r.known())
+	all := true
 	n.fetchInfos(ctx, n.Members(), func(_ *Member, in info, err error) {
 		all = all && (err != nil || slices.Equal(in.GossipKeys, want))
 	})

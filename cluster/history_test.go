@@ -116,7 +116,9 @@ type object struct {
 var objectModel = porcupine.Model{
 	Init: func() any { return object{} },
 	Step: func(before, input, output any) (bool, any) {
-		s, in, out := before.(object), input.(operation), output.(observation)
+		s := before.(object)
+		in := input.(operation)
+		out := output.(observation)
 		if !out.unknown && (out.register != s.register || out.lengthOnly && out.length != strings.Count(s.list, ",") || !out.lengthOnly && out.list != s.list) {
 			return false, s
 		}

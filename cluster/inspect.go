@@ -153,15 +153,18 @@ func (f *DataDir) line(i uint64) LogLine {
 	}
 	entry, err := fsm.DecodeEntry(e.Data)
 	if err != nil {
-		l.Kind, l.Damage = "unknown", err.Error()
+		l.Kind = "unknown"
+		l.Damage = err.Error()
 		return l
 	}
 	l.Time = &entry.Time
 	switch entry.Kind {
 	case fsm.KindOpenTerm:
-		l.Kind, l.Detail = "open term", fmt.Sprintf("%s leads term %d", entry.Node, entry.Term)
+		l.Kind = "open term"
+		l.Detail = fmt.Sprintf("%s leads term %d", entry.Node, entry.Term)
 	case fsm.KindEpoch:
-		l.Kind, l.Detail = "epoch", fmt.Sprint(entry.Epoch)
+		l.Kind = "epoch"
+		l.Detail = fmt.Sprint(entry.Epoch)
 	default:
 		l.Kind = "commits"
 		c, err := state.DecodeCommit(entry.Commit)

@@ -142,7 +142,8 @@ func serveJoin(ln net.Listener, cfg Config, secret *joinSecret, answer func(req 
 				if err != nil {
 					cfg.Log.Warn("a node wants to join with a secret, and this node has none", "remote", c.RemoteAddr().String(), "error", err)
 				} else if hmac.Equal(req.Proof, asker) {
-					req.proven, own = true, answerer
+					req.proven = true
+					own = answerer
 				}
 			}
 			ans := answer(req, c.RemoteAddr().String())
@@ -159,7 +160,8 @@ func (n *Node) admitNodes(ctx context.Context) {
 	serveJoin(n.mux.Listener(transport.Join), n.cfg, n.secret, func(req joinRequest, remote string) *joinAnswer {
 		ctx, cancel := context.WithTimeout(ctx, n.cfg.Timing.Deadline*3/4)
 		defer cancel()
-		ans, err := (*joinAnswer)(nil), errOtherSecret
+		ans := (*joinAnswer)(nil)
+		err := errOtherSecret
 		if req.proven || len(req.Proof) == 0 {
 			ans, err = n.acceptNode(ctx, req)
 		}

@@ -118,12 +118,14 @@ func TestSecretsAreEncryptedOnDisk(t *testing.T) {
 				t.Fatal(err)
 			}
 			rows := 0
-			if _, err := state.Inspect(bytes.NewReader(saved.Bytes()), func(r state.RawRow) error {
-				if rows++; bytes.Contains(r.Value, []byte(plainSecret)) {
+			_, err := state.Inspect(bytes.NewReader(saved.Bytes()), func(r state.RawRow) error {
+				rows++
+				if bytes.Contains(r.Value, []byte(plainSecret)) {
 					t.Errorf("the saved snapshot shows the row %s %s", r.Table, r.Key)
 				}
 				return nil
-			}); err != nil || rows == 0 {
+			})
+			if err != nil || rows == 0 {
 				t.Fatal(rows, err)
 			}
 			c.Kill(0)
@@ -258,7 +260,8 @@ func writeNotes(ctx context.Context, c *clustertest.Cluster, written *atomic.Int
 // A snapshot can be restored into another cluster only with the key, and into its own cluster without it.
 func TestRestoreNeedsClusterKey(t *testing.T) {
 	t.Parallel()
-	from, to := clustertest.New(t, 1, withNotes()), clustertest.New(t, 3, withNotes())
+	from := clustertest.New(t, 1, withNotes())
+	to := clustertest.New(t, 3, withNotes())
 	key := waitKey(t, from)
 	own := waitKey(t, to)
 	update(t, from.Leader(), putNote("a", "acme"))

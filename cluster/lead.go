@@ -107,7 +107,8 @@ func (n *Node) watchLeadership(ctx context.Context) {
 		case q := <-n.restores:
 			stop()
 			q.done <- n.runRestore(q)
-			if stop = func() {}; n.raft.State() == raft.Leader { // if this is a new term, raft reports it as well
+			stop = func() {}
+			if n.raft.State() == raft.Leader { // if this is a new term, raft reports it as well
 				stop = n.startLeading(ctx)
 			}
 		}

@@ -48,7 +48,8 @@ func TestSingleNodeKeepsTryingToOpenTerm(t *testing.T) {
 	term := c.Leader().Store().Term()
 	tries := 0
 	opened := cluster.OpenTermWithRetry(t.Context(), c.Leader(), func(try int) error {
-		if tries = try; try <= cluster.OpenTries {
+		tries = try
+		if try <= cluster.OpenTries {
 			return errors.New("refused by the test")
 		}
 		return nil

@@ -183,7 +183,8 @@ func (n *Node) QueryLeader(ctx context.Context, question []byte) ([]byte, error)
 func (n *Node) callLeaderWithRetry(ctx context.Context, op byte, body []byte) ([]byte, error) {
 	for {
 		var out []byte
-		addr, err := "", error(nil)
+		addr := ""
+		err := error(nil)
 		if n.leading.Load() != nil {
 			out, err = n.handleRequest(ctx, transport.Peer{Name: n.cfg.Name, Instance: n.instance}, op, body)
 		} else if addr, _, err = n.currentLeader(); err == nil {

@@ -67,8 +67,10 @@ func leaderAndOthers(c *clustertest.Cluster) (leader, a, b int) {
 
 // isolateRepeatedly isolates and reconnects a node repeatedly.
 func isolateRepeatedly(c *clustertest.Cluster, r *rand.Rand, node int) (end func()) {
-	stop, ended := make(chan struct{}), make(chan struct{})
-	up, down := time.Duration(50+r.IntN(300))*time.Millisecond, time.Duration(50+r.IntN(300))*time.Millisecond
+	stop := make(chan struct{})
+	ended := make(chan struct{})
+	up := time.Duration(50+r.IntN(300)) * time.Millisecond
+	down := time.Duration(50+r.IntN(300)) * time.Millisecond
 	go func() {
 		defer close(ended)
 		for cut := false; ; cut = !cut {
@@ -135,7 +137,8 @@ func membershipFaults(t *testing.T) []fault {
 			return func() { c.Restart(l); joined() }
 		}},
 		{"the leader's clock jumps ahead and back", func(c *clustertest.Cluster, r *rand.Rand) func() {
-			l, d := c.LeaderIndex(), days(r)
+			l := c.LeaderIndex()
+			d := days(r)
 			c.MoveClock(l, d)
 			return func() { write(c); c.MoveClock(l, -d) }
 		}},
@@ -264,8 +267,12 @@ func storeOf(seed uint64) string {
 func testRound(t *testing.T, r *rand.Rand, store string) {
 	t.Logf("log store %s", store)
 	c := clustertest.New(t, 3, clustertest.Together(), clustertest.WithStore(store), clustertest.WithConfig(func(_ int, cfg *cluster.Config) {
-		cfg.Timing.Heartbeat, cfg.Timing.LeaderLease, cfg.Timing.Multiplier = 0, 0, 1 // many elections
-		cfg.Timing.SnapshotBytes, cfg.Timing.TrailingLogs = 64<<10, 64
+		// many elections
+		cfg.Timing.Heartbeat = 0
+		cfg.Timing.LeaderLease = 0
+		cfg.Timing.Multiplier = 1
+		cfg.Timing.SnapshotBytes = 64 << 10
+		cfg.Timing.TrailingLogs = 64
 		cfg.Timing.BufferBytes = 32 << 10 // so that most rows are on disk
 	}))
 	for i := range 3 {
@@ -279,7 +286,9 @@ func testRound(t *testing.T, r *rand.Rand, store string) {
 	for _, f := range list {
 		sleep(t, time.Duration(300+r.IntN(400))*time.Millisecond)
 		terms[c.Leader().Store().Term()] = true
-		lost, late, before := c.DroppedMessages(), c.SlowWrites(), l.writes()
+		lost := c.DroppedMessages()
+		late := c.SlowWrites()
+		before := l.writes()
 		end := f.do(c, r)
 		sleep(t, time.Duration(400+r.IntN(1000))*time.Millisecond)
 		end()

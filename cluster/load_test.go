@@ -84,7 +84,8 @@ func (l *load) client(id, node int, r *rand.Rand, stop <-chan struct{}) {
 		if l.c.Node(node) == nil {
 			continue
 		}
-		h, kind := l.pick(r), opKind(r.IntN(int(opKinds)))
+		h := l.pick(r)
+		kind := opKind(r.IntN(int(opKinds)))
 		switch {
 		case kind == opRead:
 			l.read(id, node, h)
@@ -101,7 +102,8 @@ func (l *load) read(id, node int, h *history) {
 	n := l.c.Node(node)
 	ctx, cancel := context.WithTimeout(l.t.Context(), opLimit)
 	defer cancel()
-	call, before := h.now(), l.clock.Load()
+	call := h.now()
+	before := l.clock.Load()
 	v, err := n.View(ctx)
 	if err != nil {
 		if model.CodeOf(err) != model.Unavailable {
@@ -140,7 +142,9 @@ func (l *load) checkTime(before int64, now time.Time) {
 // is repeated until its outcome is known or stop is closed.
 func (l *load) write(id, node int, h *history, kind opKind, key string, stop <-chan struct{}) {
 	in := operation{kind: kind, value: int(l.values.Add(1))}
-	call, unknown, tries := h.now(), false, 0
+	call := h.now()
+	unknown := false
+	tries := 0
 	for {
 		var out observation
 		err := l.attempt(l.c.Node(node), h, in, key, &out)

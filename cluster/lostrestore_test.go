@@ -57,7 +57,8 @@ func backupOf(t *testing.T, n *cluster.Node, entries int) []byte {
 func restoreToOneFollower(t *testing.T, further bool) (c *clustertest.Cluster, lone int, epoch uint64, ok bool) {
 	// A leader without contact continues long enough to send the state to one follower.
 	c = clustertest.New(t, 5, clustertest.WithConfig(func(_ int, cfg *cluster.Config) {
-		cfg.Timing.Heartbeat, cfg.Timing.LeaderLease = 3*time.Second, 3*time.Second
+		cfg.Timing.Heartbeat = 3 * time.Second
+		cfg.Timing.LeaderLease = 3 * time.Second
 	}))
 	var backup []byte
 	var keys *seal.Keyring
@@ -75,7 +76,8 @@ func restoreToOneFollower(t *testing.T, further bool) (c *clustertest.Cluster, l
 	waitForSameState(t, c)
 	leader := c.LeaderIndex()
 	n := c.Node(leader)
-	lone, epoch = (leader+1)%5, n.Store().Epoch()
+	lone = (leader + 1) % 5
+	epoch = n.Store().Epoch()
 	done := make(chan error, 1)
 	go func() { done <- n.RestoreSealed(t.Context(), bytes.NewReader(backup), keys) }()
 	poll.Until(t, "the restored state at the leader", func() bool { return n.Store().Epoch() > epoch || len(done) > 0 })

@@ -34,7 +34,10 @@ func newMachine(given []state.TableDef, o state.Options, log *slog.Logger, fatal
 	if err != nil {
 		return nil, nil, err
 	}
-	o.Tables, o.Engine, o.Log, o.Fatal = all, disk.Pebble{}, log, fatal
+	o.Tables = all
+	o.Engine = disk.Pebble{}
+	o.Log = log
+	o.Fatal = fatal
 	store, err := state.NewStore(o)
 	if err != nil {
 		return nil, nil, fmt.Errorf("creating the state: %w", err)

@@ -46,7 +46,10 @@ func TestSignalEndsTheLoadingOfSnapshotsAtTheStart(t *testing.T) {
 }
 
 func TestLogMayGrowAsLargeAsTheStateThatIsSent(t *testing.T) {
-	if small, large, low := sendingLimit(128, 10, false), sendingLimit(128, 7000, false), sendingLimit(128, 7000, true); small != 512 || large != 7000 || low != 512 {
+	small := sendingLimit(128, 10, false)
+	large := sendingLimit(128, 7000, false)
+	low := sendingLimit(128, 7000, true)
+	if small != 512 || large != 7000 || low != 512 {
 		t.Errorf("the limit is %d for a small state, %d for a large one, and %d with a low disk", small, large, low)
 	}
 }

@@ -200,9 +200,11 @@ func (n *Node) removeLocked(ctx context.Context, name string, force bool) error 
 // checkMajorityWithout returns Conflict if the other voters that can take part now are no majority of them.
 func (n *Node) checkMajorityWithout(ctx context.Context, name string) error {
 	able, problems := n.askVoters(ctx, func(voter string) bool { return voter != name })
-	live, voters := len(able), len(able)+len(problems)
+	live := len(able)
+	voters := len(able) + len(problems)
 	if name != n.cfg.Name {
-		live, voters = live+1, voters+1
+		live = live + 1
+		voters = voters + 1
 	}
 	if live > voters/2 {
 		return nil

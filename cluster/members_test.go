@@ -23,7 +23,8 @@ func TestOneOfTwoMembersContinuesAfterRemoval(t *testing.T) {
 			t.Parallel()
 			nodes := clustertest.New(t, 2, clustertest.StableLeader())
 			l := nodes.LeaderIndex()
-			gone, stays := nodes.Node(1-l), nodes.Node(l)
+			gone := nodes.Node(1 - l)
+			stays := nodes.Node(l)
 			if c.leader {
 				gone, stays = stays, gone
 			}
@@ -61,7 +62,8 @@ func TestRemovalThatLeavesNoMajorityNeedsForce(t *testing.T) {
 	t.Parallel()
 	c := clustertest.New(t, 3, clustertest.StableLeader(), clustertest.LongAttempts())
 	l := c.LeaderIndex()
-	dead, live := (l+1)%3, (l+2)%3
+	dead := (l + 1) % 3
+	live := (l + 2) % 3
 	deadName := c.Node(dead).Name()
 	c.Kill(dead)
 	for what, err := range map[string]error{

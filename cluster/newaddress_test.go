@@ -30,7 +30,9 @@ func testNodeMovesToNewAddress(t *testing.T, gossipAddr string) {
 	cfgs := []cluster.Config{{Name: "alfa"}, {Name: "bravo"}, {Name: "carol"}}
 	nodes := make([]*cluster.Node, 3)
 	for i := range cfgs {
-		cfgs[i].DataDir, cfgs[i].GossipAddr, cfgs[i].APIAddr = t.TempDir(), gossipAddr, "api."+cfgs[i].Name+":8000"
+		cfgs[i].DataDir = t.TempDir()
+		cfgs[i].GossipAddr = gossipAddr
+		cfgs[i].APIAddr = "api." + cfgs[i].Name + ":8000"
 		cfgs[i].Timing.Reconcile = 200 * time.Millisecond
 		if i > 0 {
 			token, err := nodes[0].CreateJoinToken(t.Context(), time.Hour)

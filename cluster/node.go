@@ -114,7 +114,8 @@ func (n *Node) open(ctx context.Context) (err error) {
 		}
 	}
 	n.self = peerAddr{Name: n.cfg.Name, Cluster: advertised(ln.Addr(), n.cfg.ClusterAdvertise)}
-	n.cfg.Listener, n.secret = ln, &joinSecret{read: n.cfg.Bootstrap.Secret}
+	n.cfg.Listener = ln
+	n.secret = &joinSecret{read: n.cfg.Bootstrap.Secret}
 	boot, err := prepare(ctx, n.cfg, n.self)
 	if err != nil {
 		_ = ln.Close()
@@ -125,13 +126,18 @@ func (n *Node) open(ctx context.Context) (err error) {
 			err = errors.Join(err, forget(n.cfg.DataDir))
 		}
 	}()
-	n.record.record, n.id, n.instance, n.keys = boot.record, pki.NewHolder(boot.id, n.cfg.Now), boot.Instance, boot.keys
-	n.authorities.all, n.authorities.step = boot.cas, boot.AuthorityStep
+	n.record.record = boot.record
+	n.id = pki.NewHolder(boot.id, n.cfg.Now)
+	n.instance = boot.Instance
+	n.keys = boot.keys
+	n.authorities.all = boot.cas
+	n.authorities.step = boot.AuthorityStep
 	n.id.Trust(boot.cas)
 	n.membership.Store(&membership{})
 	n.forming.Store(boot.Mode == modeAlone && boot.Expect > 1)
 	n.cfg.Transport.AuthorizeInbound, n.cfg.Transport.AuthorizeOutbound = n.authorizeInbound, n.authorizeOutbound
-	n.cfg.Transport.Disconnected, n.cfg.Transport.Announced = n.peerDisconnected, n.peers.announced
+	n.cfg.Transport.Disconnected = n.peerDisconnected
+	n.cfg.Transport.Announced = n.peers.announced
 	n.mux = transport.New(ln, n.id, n.cfg.Transport)
 	n.peers.add(boot.Peers...)
 	n.seeds = slices.Concat(n.cfg.Bootstrap.Join, boot.Seeds)
@@ -198,7 +204,8 @@ func (n *Node) watch(ctx context.Context, f func(*state.View) (time.Duration, er
 		if err != nil {
 			return err
 		}
-		wait, cancel := ctx, context.CancelFunc(func() {})
+		wait := ctx
+		cancel := context.CancelFunc(func() {})
 		if pause > 0 {
 			wait, cancel = context.WithTimeout(ctx, pause)
 		}
@@ -225,7 +232,8 @@ func (n *Node) startGossip(boot *identity) error {
 	if n.cfg.GossipAddr == "" {
 		return nil
 	}
-	bind, adv := n.cfg.GossipAddr, n.cfg.GossipAdvertise
+	bind := n.cfg.GossipAddr
+	adv := n.cfg.GossipAdvertise
 	host, _, _ := net.SplitHostPort(n.self.Cluster)
 	if _, port, err := net.SplitHostPort(bind); err == nil && adv == "" && port != "0" {
 		adv = net.JoinHostPort(host, port)
@@ -240,7 +248,8 @@ func (n *Node) startGossip(boot *identity) error {
 	if err != nil {
 		return fmt.Errorf("%w (is another server running? choose another with --gossip)", err)
 	}
-	n.gossip, n.self.Gossip = g, g.Addr()
+	n.gossip = g
+	n.self.Gossip = g.Addr()
 	return nil
 }
 
@@ -269,7 +278,8 @@ func (n *Node) startRaft(ctx context.Context) error {
 		return err
 	}
 	n.store = store
-	machine, verify := &machine{FSM: inner, interrupted: ctx.Err}, filepath.Join(n.cfg.DataDir, verifyFile)
+	machine := &machine{FSM: inner, interrupted: ctx.Err}
+	verify := filepath.Join(n.cfg.DataDir, verifyFile)
 	if _, err := os.Stat(verify); err == nil {
 		n.log.Warn("verifying all rows, since this node has stopped because of them")
 		machine.verify = true
@@ -452,7 +462,9 @@ func (n *Node) Ready() error {
 	if err := cmp.Or(n.keys.ready(), n.checkFormed()); err != nil {
 		return err
 	}
-	if c, a := n.raft.CommitIndex(), n.raft.AppliedIndex(); c > a+1024 {
+	c := n.raft.CommitIndex()
+	a := n.raft.AppliedIndex()
+	if c > a+1024 {
 		return model.Errorf(model.Unavailable, "this node is catching up: it has applied %d of %d entries", a, c)
 	}
 	return nil

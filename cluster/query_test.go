@@ -24,7 +24,8 @@ func (a *queryHandler) config(_ int, cfg *cluster.Config) {
 	name := cfg.Name
 	cfg.HandleQuery = func(ctx context.Context, question []byte) ([]byte, error) {
 		a.mu.Lock()
-		err, gate := a.err[name], a.gate[name]
+		err := a.err[name]
+		gate := a.gate[name]
 		a.mu.Unlock()
 		select {
 		case a.asked <- name:

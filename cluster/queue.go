@@ -49,7 +49,8 @@ type limits struct {
 
 func newCommitQueue(r applier, now func() time.Time, maxWaiting int) *commitQueue {
 	q := &commitQueue{raft: r, now: now, maxWaiting: int64(maxWaiting)}
-	q.small.inFlight, q.large.inFlight = semaphore.NewWeighted(maxInFlight), semaphore.NewWeighted(maxInFlight)
+	q.small.inFlight = semaphore.NewWeighted(maxInFlight)
+	q.large.inFlight = semaphore.NewWeighted(maxInFlight)
 	q.closed, q.close = context.WithCancel(context.Background())
 	return q
 }
@@ -62,7 +63,8 @@ type outcome struct {
 // submit proposes an encoded commit and waits for its outcome. An error wraps errNotDone or errUnknown. A
 // commit that is still queued when ctx ends is never proposed.
 func (q *commitQueue) submit(ctx context.Context, data []byte) (state.Result, error) {
-	l, size := &q.small, int64(len(data))
+	l := &q.small
+	size := int64(len(data))
 	if size > largeCommit {
 		l = &q.large
 	}

@@ -92,7 +92,8 @@ func (n *Node) handleReadIndex(ctx context.Context, from raft.ServerID, fromTerm
 	}
 	cur := readIndex{index: index, epoch: n.store.Epoch(), nanos: n.now().UnixNano()} // in this order: the time must not be of an earlier epoch
 	var others []raft.Server
-	voters, sure := 0, 0
+	voters := 0
+	sure := 0
 	for _, s := range n.servers() {
 		if s.Suffrage != raft.Voter {
 			continue
@@ -237,7 +238,8 @@ const refreshAge = time.Second
 // exceeds one second, it refreshes the state in the background, so that later calls return less.
 func (n *Node) Age() (time.Duration, bool) {
 	at := n.freshness.at.Load()
-	age, ok := time.Since(n.freshness.base)-time.Duration(at), at > 0
+	age := time.Since(n.freshness.base) - time.Duration(at)
+	ok := at > 0
 	if (!ok || age > refreshAge) && n.freshness.refreshing.CompareAndSwap(false, true) {
 		go func() {
 			defer n.freshness.refreshing.Store(false)

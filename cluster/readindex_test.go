@@ -15,7 +15,8 @@ import (
 func TestReadsAreMonotonicAcrossNodes(t *testing.T) {
 	t.Parallel()
 	c := clustertest.New(t, 3, clustertest.StableLeader())
-	leader, follower := c.Leader(), c.Node(c.FollowerIndex())
+	leader := c.Leader()
+	follower := c.Node(c.FollowerIndex())
 	release := cluster.PauseApply(leader)
 	written := make(chan error, 1)
 	go func() { written <- follower.Update(t.Context(), increment("x")) }()

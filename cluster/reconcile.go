@@ -135,7 +135,8 @@ func (n *Node) addServer(ctx context.Context, m Member, s *raft.Server) (finishe
 	if err != nil || !in.isMember(&m) {
 		return false, nil //nolint:nilerr // not reachable yet, or another node has this address
 	}
-	id, addr := m.serverID(), raft.ServerAddress(m.ClusterAddr)
+	id := m.serverID()
+	addr := raft.ServerAddress(m.ClusterAddr)
 	if s != nil && s.Suffrage == raft.Voter {
 		n.log.Info("a node has moved", "member", m.Name, "addr", m.ClusterAddr)
 		return true, n.waitForRaft(n.raft.AddVoter(id, addr, 0, n.cfg.Timing.Deadline).Error)

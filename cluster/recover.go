@@ -191,7 +191,10 @@ func (r *recovery) Snapshot() (raft.FSMSnapshot, error) {
 	if err != nil {
 		return nil, err
 	}
-	r.out.Node, r.out.Index, r.out.Epoch, r.out.Time = r.name, view.Index(), epoch, view.Now()
+	r.out.Node = r.name
+	r.out.Index = view.Index()
+	r.out.Epoch = epoch
+	r.out.Time = view.Now()
 	return fsm.NewSnapshot(sn), nil
 }
 

@@ -44,7 +44,8 @@ func TestLaggingFollowerGetsSnapshotUnderLoad(t *testing.T) {
 func testLaggingFollowerGetsSnapshotUnderLoad(t *testing.T, store string) {
 	const late = 2
 	c := clustertest.New(t, 3, clustertest.WithStore(store), clustertest.WithConfig(func(i int, cfg *cluster.Config) {
-		cfg.Timing.TrailingLogs, cfg.Timing.SnapshotBytes = 8, 16<<10
+		cfg.Timing.TrailingLogs = 8
+		cfg.Timing.SnapshotBytes = 16 << 10
 		if i == late { // it takes no snapshot before it was sent one
 			cfg.Timing.SnapshotBytes = 1 << 40
 			cfg.Timing.BufferBytes = 4 << 10
@@ -64,7 +65,8 @@ func testLaggingFollowerGetsSnapshotUnderLoad(t *testing.T, store string) {
 	}
 	total := func() int64 { return acked[0].Load() + acked[1].Load() }
 	for _, cut := range []bool{false, true} {
-		before, has := total(), c.Node(late).Store().AppliedIndex()
+		before := total()
+		has := c.Node(late).Store().AppliedIndex()
 		if cut {
 			c.Isolate(late)
 		} else {
@@ -105,7 +107,9 @@ func testLaggingFollowerGetsSnapshotUnderLoad(t *testing.T, store string) {
 	poll.Until(t, "the same state on all", func() bool {
 		return c.Node(late).Store().AppliedIndex() == c.Node(0).Store().AppliedIndex()
 	})
-	if a, b := statetest.Digest(t, c.Node(0).Store()), statetest.Digest(t, c.Node(late).Store()); a != b {
+	a := statetest.Digest(t, c.Node(0).Store())
+	b := statetest.Digest(t, c.Node(late).Store())
+	if a != b {
 		t.Errorf("fingerprints %s and %s", a, b)
 	}
 }

@@ -121,7 +121,8 @@ func (n *Node) RestoreSealed(ctx context.Context, r io.Reader, keys *seal.Keyrin
 	var full error
 	check := func() error {
 		if size-checked > 1<<20 {
-			checked, full = size, n.checkOwnRoom()
+			checked = size
+			full = n.checkOwnRoom()
 		}
 		return cmp.Or(ctx.Err(), full)
 	}
@@ -159,7 +160,8 @@ func (n *Node) replaceState(ctx context.Context, request restoreRequest) (err er
 			return err
 		}
 		q := request
-		q.ctx, q.done = ctx, make(chan error, 1)
+		q.ctx = ctx
+		q.done = make(chan error, 1)
 		select {
 		case n.restores <- &q:
 		case <-ctx.Done():
@@ -397,7 +399,8 @@ func (n *Node) keysWith(given *seal.Keyring) *seal.Keyring {
 // rewrapper returns a function that wraps a backup's data keys with this cluster's active key, if they are
 // wrapped with a key that this cluster does not have.
 func (n *Node) rewrapper(present *state.View, given *seal.Keyring) func(w seal.Wrapped, domain string) (seal.Wrapped, error) {
-	active, all := state.ClusterKeysOf(present).Active, n.keysWith(given)
+	active := state.ClusterKeysOf(present).Active
+	all := n.keysWith(given)
 	return func(w seal.Wrapped, domain string) (seal.Wrapped, error) {
 		if n.keys.ring.Has(w.By) {
 			return w, nil

@@ -50,7 +50,8 @@ func waitForSameState(t *testing.T, c *clustertest.Cluster) {
 // The restore runs through a follower.
 func TestRestoreIntoClusterOfOtherSize(t *testing.T) {
 	t.Parallel()
-	backups, keys := map[int][]byte{}, map[int]*seal.Keyring{}
+	backups := map[int][]byte{}
+	keys := map[int]*seal.Keyring{}
 	for _, size := range []int{1, 3} {
 		c := clustertest.New(t, size)
 		for i := range 50 * size { // the log of the larger cluster is longer than that of the new one
@@ -179,7 +180,9 @@ func TestRestoreUnderLoad(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	got, least, most := int64(count(v, "n")), 10+during.Load()-atCut, 10+during.Load()+unknown.Load()
+	got := int64(count(v, "n"))
+	least := 10 + during.Load() - atCut
+	most := 10 + during.Load() + unknown.Load()
 	if got < least || got > most {
 		t.Errorf("the counter is %d after a restore to 10 with %d to %d increments since", got, least-10, most-10)
 	}
@@ -237,7 +240,8 @@ func TestLeaderDiesDuringRestore(t *testing.T) {
 			t.Fatal(err)
 		}
 		i = c.LeaderIndex()
-		lone, epoch = c.Node(i), c.Node(i).Store().Epoch()
+		lone = c.Node(i)
+		epoch = c.Node(i).Store().Epoch()
 		done := make(chan error, 1)
 		go func() { done <- lone.RestoreSnapshot(t.Context(), bytes.NewReader(backup)) }()
 		// The leader has the state; sending it to the others takes longer.

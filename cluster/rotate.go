@@ -40,7 +40,9 @@ func (n *Node) stepKeys(ctx context.Context, lead *Lead, v *state.View) (done bo
 			if now.Active != "" {
 				now.Round++
 			}
-			now.Active, now.Next, now.Since = k.Next, "", tx.Now()
+			now.Active = k.Next
+			now.Next = ""
+			now.Since = tx.Now()
 			return state.PutClusterKeys(tx, now)
 		})
 	case k.Next != "" && n.fetchKeys(ctx, []string{k.Next}) == nil && n.keys.ring.Has(k.Next):
@@ -63,7 +65,8 @@ func (n *Node) nextKey(ctx context.Context, lead *Lead, was state.ClusterKeys) e
 		if now != was {
 			return nil
 		}
-		now.Next, now.Asked = key.ID(), false
+		now.Next = key.ID()
+		now.Asked = false
 		return state.PutClusterKeys(tx, now)
 	})
 }
@@ -107,7 +110,9 @@ func (n *Node) rewrap(ctx context.Context, lead *Lead, v *state.View, active str
 
 // allHaveKey reports whether every member that answers has the key, and a majority answers.
 func (n *Node) allHaveKey(ctx context.Context, id string) bool {
-	have, lack, members := 0, 0, n.Members()
+	have := 0
+	lack := 0
+	members := n.Members()
 	n.fetchInfos(ctx, members, func(_ *Member, in info, err error) {
 		switch {
 		case err != nil:

@@ -106,7 +106,8 @@ func (r *rpc) serveConn(c net.Conn) {
 			answer := frame{id: f.id, op: opOK}
 			var err error
 			if answer.body, err = r.handle(ctx, peer, f.op, f.body); err != nil {
-				answer.op, answer.body = opErr, encodeError(err)
+				answer.op = opErr
+				answer.body = encodeError(err)
 			}
 			out.send(answer)
 		})
@@ -319,13 +320,15 @@ func (s *sender) flush() {
 	defer s.mu.Unlock()
 	for len(s.buf) > 0 {
 		b := s.buf
-		s.buf, s.spare = s.spare[:0], nil
+		s.buf = s.spare[:0]
+		s.spare = nil
 		s.mu.Unlock()
 		_ = s.conn.SetWriteDeadline(time.Now().Add(writeTimeout))
 		_, err := s.conn.Write(b)
 		s.mu.Lock()
 		if err != nil {
-			s.broken, s.buf = true, nil
+			s.broken = true
+			s.buf = nil
 			s.failed(err)
 			return
 		}

@@ -26,7 +26,8 @@ func (n *Node) raiseSchema(ctx context.Context, lead *Lead) error {
 // commonSchema returns the highest schema that all members support. It returns the current schema while raft's
 // configuration has a node without a row, which may support less.
 func (n *Node) commonSchema(r state.Reader) uint32 {
-	lowest, rows := uint32(n.cfg.Schema), map[string]bool{}
+	lowest := uint32(n.cfg.Schema)
+	rows := map[string]bool{}
 	for _, m := range state.List[Member](r, allMembers) {
 		rows[m.Name] = true
 		lowest = min(lowest, uint32(m.Schema))
@@ -44,7 +45,8 @@ func (n *Node) commonSchema(r state.Reader) uint32 {
 func (n *Node) recordSchema(v *state.View) (time.Duration, error) {
 	err := n.updateRecord(func(r *record) {
 		if raised := int(state.SchemaOf(v)); raised > r.Schema { // at the start the state may be older than node.json
-			r.Schema, r.Version = raised, state.SchemaVersion(v)
+			r.Schema = raised
+			r.Version = state.SchemaVersion(v)
 		}
 	})
 	if err != nil {

@@ -25,7 +25,8 @@ func TestSchemaIsRaisedWhenAllMembersSupportIt(t *testing.T) {
 	}
 	c := clustertest.New(t, 3, clustertest.WithConfig(func(i int, cfg *cluster.Config) {
 		cfg.Schema = int(known[i].Load())
-		if cfg.Version = "1.0.0"; cfg.Schema > int(state.Schema) {
+		cfg.Version = "1.0.0"
+		if cfg.Schema > int(state.Schema) {
 			cfg.Version = "2.0.0"
 		}
 	}))

@@ -50,7 +50,8 @@ func (s *joinSecret) currentKey() ([]byte, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !bytes.Equal(text, s.text) {
-		s.text, s.key = text, argon2.IDKey(text, []byte("muster-join-secret-1"), 3, 19<<10, 1, 32)
+		s.text = text
+		s.key = argon2.IDKey(text, []byte("muster-join-secret-1"), 3, 19<<10, 1, 32)
 	}
 	return s.key, nil
 }
@@ -136,19 +137,22 @@ type obstacles struct {
 }
 
 func (o *obstacles) add(addr, reason string) {
-	o.reasons, o.keys = append(o.reasons, addr+" "+reason), append(o.keys, addr+" "+reason)
+	o.reasons = append(o.reasons, addr+" "+reason)
+	o.keys = append(o.keys, addr+" "+reason)
 }
 
 // round asks every address once. It returns an identity, the final refusal of a member, or why the node must wait.
 func (s *search) round(ctx context.Context) (*identity, obstacles, error) {
 	wait := obstacles{pause: searchPause}
-	byName, first := map[string]string{}, ""
+	byName := map[string]string{}
+	first := ""
 	for _, addr := range s.cfg.Bootstrap.Join {
 		founder := slices.Contains(s.self.Founders, addr)
 		ans, proven, err := s.ask(ctx, addr)
 		switch {
 		case err != nil && founder: // it may be a member
-			wait.reasons, wait.keys = append(wait.reasons, fmt.Sprintf("%s does not answer: %v", addr, err)), append(wait.keys, addr)
+			wait.reasons = append(wait.reasons, fmt.Sprintf("%s does not answer: %v", addr, err))
+			wait.keys = append(wait.keys, addr)
 		case err != nil, ans.Waiting != nil && !founder:
 		case !proven && ans.Waiting != nil:
 			wait.add(addr, "waits too, but "+errOtherSecret.Error())

@@ -88,7 +88,9 @@ func foundPair(t *testing.T) ([]*seeker, []string) {
 	a := seek(t, "alfa", addrs[0], joinSecret, 2, addrs...)
 	a.waitsBecause(t, addrs[1]+" does not answer")
 	b := seek(t, "bravo", addrs[1], joinSecret, 2, addrs[1], addrs[0])
-	if x, y := a.member(t), b.member(t); x.Fingerprint() != y.Fingerprint() {
+	x := a.member(t)
+	y := b.member(t)
+	if x.Fingerprint() != y.Fingerprint() {
 		t.Fatal("the nodes created two clusters")
 	}
 	return []*seeker{a, b}, addrs
@@ -98,7 +100,8 @@ func TestSameJoinSecretGivesAnotherAuthorityEachTime(t *testing.T) {
 	t.Parallel()
 	one, _ := foundPair(t)
 	two, _ := foundPair(t)
-	a, b := one[0].member(t), two[0].member(t)
+	a := one[0].member(t)
+	b := two[0].member(t)
 	if a.Fingerprint() == b.Fingerprint() || a.ClusterID() == b.ClusterID() || busPin(t, a) == busPin(t, b) {
 		t.Error("the identity of a cluster depends on its join secret")
 	}

@@ -97,7 +97,9 @@ func putBusAuthorities(tx *state.Tx, s site, seed []byte, all pki.Authorities) e
 	if err != nil {
 		return err
 	}
-	s.Pin, s.Cert, s.Version = all[0].Fingerprint(), all[0].Cert().Raw, s.Version+1
+	s.Pin = all[0].Fingerprint()
+	s.Cert = all[0].Cert().Raw
+	s.Version = s.Version + 1
 	return errors.Join(state.Put(tx, &s), state.Put(tx, &busAuthority{CertPEM: all[0].CertPEM(), KeyPEM: key, Others: others, Seed: seed}))
 }
 
@@ -138,7 +140,9 @@ func (n *Node) deriveBusAuthority(tx *state.Tx, keyID string) error {
 		return err
 	}
 	all = pki.Authorities{ca}.With(all...)
-	s.From, s.Since, s.Replaced = keyID, tx.Now(), all[1:min(len(all), maxBusAuthorities)].Fingerprints()
+	s.From = keyID
+	s.Since = tx.Now()
+	s.Replaced = all[1:min(len(all), maxBusAuthorities)].Fingerprints()
 	return putBusAuthorities(tx, s, row.Seed, all)
 }
 

@@ -65,13 +65,16 @@ func dialBus(n *cluster.Node, pin string) error {
 
 func TestRestoreBringsBackIDAndAuthorityOfBus(t *testing.T) {
 	t.Parallel()
-	lost, c := clustertest.New(t, 1), clustertest.New(t, 2, clustertest.StableLeader())
-	keys, pin := exportedKeys(t, lost), busPin(t, lost.Node(0))
+	lost := clustertest.New(t, 1)
+	c := clustertest.New(t, 2, clustertest.StableLeader())
+	keys := exportedKeys(t, lost)
+	pin := busPin(t, lost.Node(0))
 	var snapshot bytes.Buffer
 	if _, err := lost.Node(0).SaveSnapshot(t.Context(), &snapshot); err != nil {
 		t.Fatal(err)
 	}
-	running, nodes := c.Node(1).BusTLS(), c.Node(1).Fingerprint()
+	running := c.Node(1).BusTLS()
+	nodes := c.Node(1).Fingerprint()
 	if err := shake(running, pki.PinnedTLS(busPin(t, c.Node(1)), pki.BusName)); err != nil || dialBus(c.Node(1), pin) == nil {
 		t.Fatalf("before the restore the bus must have its own authority: %v", err)
 	}

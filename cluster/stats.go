@@ -25,7 +25,8 @@ type Stats struct {
 
 // Stats returns the node's present numbers. It works without a leader.
 func (n *Node) Stats() Stats {
-	id, view := n.id.Identity(), n.Local()
+	id := n.id.Identity()
+	view := n.Local()
 	s := Stats{
 		LeaderChanges: n.elections.total.Load(),
 		StateBytes:    n.stateBytes(),

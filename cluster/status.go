@@ -73,7 +73,8 @@ func (n *Node) info() info {
 		in.ContactMs = time.Since(t).Milliseconds()
 	}
 	if index, written := n.disk.Snapshots.Newest(); index > 0 {
-		in.SnapshotIndex, in.SnapshotAgeMs = index, max(0, time.Since(written).Milliseconds())
+		in.SnapshotIndex = index
+		in.SnapshotAgeMs = max(0, time.Since(written).Milliseconds())
 	}
 	if err := n.Ready(); err != nil {
 		in.Fault = err.Error()
@@ -226,7 +227,8 @@ func (n *Node) Status(ctx context.Context) (*Status, error) {
 	}
 	servers := n.servers()
 	members := n.membersWith(servers)
-	byName, infos := map[string]*MemberStatus{}, map[string]info{}
+	byName := map[string]*MemberStatus{}
+	infos := map[string]info{}
 	n.fetchInfos(ctx, members, func(m *Member, in info, err error) {
 		if err == nil {
 			infos[m.Name] = in
@@ -247,7 +249,8 @@ func (n *Node) Status(ctx context.Context) (*Status, error) {
 	voters := 0 // alive voters
 	for _, srv := range servers {
 		m := byName[nameOf(srv.ID)]
-		if m.Voter = srv.Suffrage == raft.Voter; m.Voter {
+		m.Voter = srv.Suffrage == raft.Voter
+		if m.Voter {
 			s.Voters++
 			if m.Alive {
 				voters++
@@ -260,7 +263,9 @@ func (n *Node) Status(ctx context.Context) (*Status, error) {
 		furthest = max(furthest, m.Applied)
 	}
 	for name, m := range byName {
-		if m.Name, m.Leader = name, name == s.Leader; m.Alive {
+		m.Name = name
+		m.Leader = name == s.Leader
+		if m.Alive {
 			m.Lag = furthest - m.Applied
 			m.Error = problemOf(infos[name], s.Leader, m.Lag, n.cfg.Autopilot.LastContact)
 			m.Healthy = m.Error == ""
@@ -281,7 +286,10 @@ func (n *Node) Status(ctx context.Context) (*Status, error) {
 	return s, ctx.Err()
 }
 
-func (s *Status) addProblem(text string) { s.Problems, s.Healthy = append(s.Problems, text), false }
+func (s *Status) addProblem(text string) {
+	s.Problems = append(s.Problems, text)
+	s.Healthy = false
+}
 
 // problemOf returns the problem of a member that answers, or "" if it is healthy.
 func problemOf(in info, leader string, lag uint64, lastContact time.Duration) string {

@@ -148,7 +148,8 @@ func flipAll(t *testing.T, dir, key string, at int) (n int) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		out, found := bytes.Clone(text), 0
+		out := bytes.Clone(text)
+		found := 0
 		for from := 0; ; found++ {
 			i := bytes.Index(text[from:], []byte(key))
 			if i < 0 {

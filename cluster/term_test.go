@@ -18,7 +18,8 @@ func TestFormerLeaderDoesNotAnswerReads(t *testing.T) {
 	if err := c.Leader().Update(t.Context(), put("x", 1)); err != nil {
 		t.Fatal(err)
 	}
-	l, f := c.Leader(), c.Node(c.FollowerIndex())
+	l := c.Leader()
+	f := c.Node(c.FollowerIndex())
 	term := l.Store().Term()
 	poll.Until(t, "answers", func() bool { return l.ConfirmTerm(t.Context(), term, 2) == nil })
 	if err := l.HandleReadIndex(t.Context(), term, f.Name(), term); err != nil {

@@ -58,7 +58,8 @@ func (n *Node) NewJoinToken(ctx context.Context, o TokenOptions) (string, JoinTo
 	digest := sha256.Sum256(t.Secret)
 	var row joinToken
 	err := n.Update(ctx, func(tx *state.Tx) error {
-		t.Addrs, t.CA = nil, cmp.Or(authorityOf(tx).Active, n.Fingerprint())
+		t.Addrs = nil
+		t.CA = cmp.Or(authorityOf(tx).Active, n.Fingerprint())
 		for _, m := range state.List[Member](tx, allMembers) {
 			t.Addrs = append(t.Addrs, m.ClusterAddr)
 		}
@@ -119,7 +120,8 @@ func (n *Node) RevokeJoinToken(ctx context.Context, id string) error {
 // revokeJoinTokens revokes all tokens that are still valid.
 func revokeJoinTokens(tx *state.Tx) error {
 	for _, t := range state.List[joinToken](tx, allTokens) {
-		if next := *t; t.Revoked.IsZero() && tx.Now().Before(t.Expires) {
+		next := *t
+		if t.Revoked.IsZero() && tx.Now().Before(t.Expires) {
 			next.Revoked = tx.Now()
 			if err := state.Put(tx, &next); err != nil {
 				return err

@@ -132,7 +132,8 @@ func TestRPC(t *testing.T) {
 		t.Cleanup(func() { _ = mux.Close(); r.close() })
 		return r
 	}
-	a, b := end("alfa"), end("bravo")
+	a := end("alfa")
+	b := end("bravo")
 	addr := b.mux.Addr().String()
 	if out, err := a.call(t.Context(), addr, 'e', []byte("hi")); err != nil || string(out) != "alfa:hi" {
 		t.Errorf("%q, %v", out, err)
@@ -248,7 +249,8 @@ func FuzzJoin(f *testing.F) {
 			}
 		}
 		var req joinRequest
-		if _ = readJoin(bytes.NewReader(msg), &req); req.proven {
+		_ = readJoin(bytes.NewReader(msg), &req)
+		if req.proven {
 			t.Error("a request claims that its proof was verified")
 		}
 		var ans joinAnswer

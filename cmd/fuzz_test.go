@@ -61,7 +61,8 @@ func TestFuzzTargets(t *testing.T) {
 					of++
 					continue
 				}
-				if named[at] = true; !there[at] {
+				named[at] = true
+				if !there[at] {
 					t.Errorf("%s: there is no target %s", strings.TrimSpace(cells[0]), at)
 				}
 				of++
@@ -77,7 +78,8 @@ func TestFuzzTargets(t *testing.T) {
 			left = append(left, at)
 		}
 	}
-	if slices.Sort(left); len(left) > 0 || rows < 20 {
+	slices.Sort(left)
+	if len(left) > 0 || rows < 20 {
 		t.Errorf("%d rows; docs/develop/fuzzing.md does not name %s", rows, strings.Join(left, ", "))
 	}
 }

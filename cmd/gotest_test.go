@@ -52,7 +52,8 @@ func report(t *testing.T, args string, sources ...string) (string, error) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	dir, files := t.TempDir(), map[string]string{"go.mod": "module p\n\ngo 1.26\n"}
+	dir := t.TempDir()
+	files := map[string]string{"go.mod": "module p\n\ngo 1.26\n"}
 	for i, source := range sources {
 		files[fmt.Sprintf("p%d_test.go", i)] = source
 	}
@@ -62,7 +63,8 @@ func report(t *testing.T, args string, sources ...string) (string, error) {
 		}
 	}
 	cmd := exec.CommandContext(t.Context(), script, strings.Fields(args)...)
-	cmd.Dir, cmd.Env = dir, append(os.Environ(), "CI=true", "GOTEST_LOG=")
+	cmd.Dir = dir
+	cmd.Env = append(os.Environ(), "CI=true", "GOTEST_LOG=")
 	out, err := cmd.CombinedOutput()
 	return string(out), err
 }

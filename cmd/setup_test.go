@@ -18,7 +18,8 @@ func setUp(t *testing.T, apt, reply string) (out, calls string, err error) {
 		}
 	}
 	cmd := exec.CommandContext(t.Context(), "../scripts/setup-lab", "tool")
-	cmd.Stdin, cmd.Env = strings.NewReader(reply), append(os.Environ(), "CI=", "PATH="+dir+":"+os.Getenv("PATH"))
+	cmd.Stdin = strings.NewReader(reply)
+	cmd.Env = append(os.Environ(), "CI=", "PATH="+dir+":"+os.Getenv("PATH"))
 	printed, err := cmd.CombinedOutput()
 	called, _ := os.ReadFile(filepath.Join(dir, "apt-get.calls"))
 	return string(printed), string(called), err

@@ -47,7 +47,8 @@ func (w *warnings) list() []string {
 // withWarnings restarts the dispatcher with short intervals and a log.
 func (r *rig) withWarnings() *warnings {
 	w := &warnings{}
-	r.log, r.probe = slog.New(w), 200*time.Millisecond
+	r.log = slog.New(w)
+	r.probe = 200 * time.Millisecond
 	r.newTerm()
 	return w
 }

@@ -30,7 +30,8 @@ func digestsOf(r state.Reader, c *model.Change) iter.Seq[string] {
 // smallContents returns the contents of a change to be sent with its order, or nil if they are larger than wire.MaxIncluded together.
 func smallContents(r state.Reader, c *model.Change) ([]wire.Content, error) {
 	var out []wire.Content
-	size, seen := 0, map[string]bool{}
+	size := 0
+	seen := map[string]bool{}
 	for digest := range digestsOf(r, c) {
 		if seen[digest] {
 			continue
@@ -40,7 +41,8 @@ func smallContents(r state.Reader, c *model.Change) ([]wire.Content, error) {
 		if !ok {
 			return nil, fmt.Errorf("content %s is not in the state", digest)
 		}
-		if size += len(content); size > wire.MaxIncluded {
+		size += len(content)
+		if size > wire.MaxIncluded {
 			return nil, nil
 		}
 		out = append(out, wire.WholeContent(content))
@@ -97,7 +99,8 @@ func answerFetch(r state.Reader, c *model.Change, missing []wire.Missing, answer
 		}
 		part := content[m.Offset:]
 		if len(part) > room {
-			if part = part[:room]; room == 0 {
+			part = part[:room]
+			if room == 0 {
 				break
 			}
 		}

@@ -41,7 +41,8 @@ func addHeartbeat(all []connection, hb wire.Presence, heartbeat time.Duration, n
 	if late := now.Sub(c.last) - (hb.Age - c.age); late.Abs() > heartbeat/2 {
 		c.steady = now
 	}
-	c.last, c.age = now, hb.Age
+	c.last = now
+	c.age = hb.Age
 	return all
 }
 
@@ -50,7 +51,8 @@ func overlap(all []connection, since func(c connection) time.Time) time.Duration
 	var longest time.Duration
 	for i, a := range all {
 		for _, b := range all[i+1:] {
-			begin, end := since(a), a.last
+			begin := since(a)
+			end := a.last
 			if since(b).After(begin) {
 				begin = since(b)
 			}

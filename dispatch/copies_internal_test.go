@@ -47,7 +47,9 @@ func TestCopiesAreToldFromRestarts(t *testing.T) {
 					}
 				}
 			}
-			if copied, maybe := isCopied(all, interval), mayBeCopied(all, interval); copied != c.copied || maybe != c.maybe {
+			copied := isCopied(all, interval)
+			maybe := mayBeCopied(all, interval)
+			if copied != c.copied || maybe != c.maybe {
 				t.Errorf("copied is %v, want %v; possibly copied is %v, want %v", copied, c.copied, maybe, c.maybe)
 			}
 		})

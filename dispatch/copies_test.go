@@ -57,7 +57,9 @@ func TestCopiedAgentGetsNoOrders(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, r *rig) {
 		m := r.newMachine()
 		m.stop()
-		r.heartbeat, m.heartbeat = 2*time.Second, 2*time.Second // the limit is one heartbeat per second
+		// The limit is one heartbeat per second.
+		r.heartbeat = 2 * time.Second
+		m.heartbeat = 2 * time.Second
 		r.newTerm()
 		copied := func() bool { return agents.Copied(r.db.Local(), m.id) }
 		waits := func() string { return agents.WaitsFor(r.db.Local(), m.host) }

@@ -51,7 +51,8 @@ func (d *Dispatcher) onDiscovery(ctx context.Context, l *link, row *model.Discov
 
 // admit returns the agent of a machine that was accepted, or why it is not. It puts an undecided machine on the waiting list.
 func (d *Dispatcher) admit(ctx context.Context, row *model.DiscoveryRow, e wire.Enroll, from netip.Addr) (*model.Agent, error) {
-	view, now := d.cfg.Store.Local(), time.Now()
+	view := d.cfg.Store.Local()
+	now := time.Now()
 	if a, ok := state.Get[model.Agent](view, e.Agent); ok {
 		if a.OrgID == row.OrgID && a.TokenID == row.TokenID {
 			return a, nil

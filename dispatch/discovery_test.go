@@ -118,7 +118,8 @@ func TestRejectedMachineIsNeitherListedNorAcceptedByRule(t *testing.T) {
 	r.update(func(tx *state.Tx) error { return orchestrate.RejectMachines(tx, r.env, []string{c.code}) })
 	r.startDiscovery("127.0.0.0/8")
 	r.newTerm()
-	if c.hears("rejected"); len(r.dispatcher.Pending(r.org, r.env, nil)) > 0 {
+	c.hears("rejected")
+	if len(r.dispatcher.Pending(r.org, r.env, nil)) > 0 {
 		t.Error("a rejected machine is listed")
 	}
 	r.update(func(tx *state.Tx) error { return orchestrate.UndoRejections(tx, r.env, []string{c.code}) })
@@ -130,7 +131,8 @@ func TestMachineThatTrustsAnotherKeyIsNotListed(t *testing.T) {
 	r := newRig(t)
 	other := r.startDiscovery("127.0.0.0/8")
 	other.Key = other.PrivateKey().Public().(ed25519.PublicKey)
-	if r.discover("web1", other.Trust()).hears("another key"); len(r.dispatcher.Pending(r.org, r.env, nil)) > 0 {
+	r.discover("web1", other.Trust()).hears("another key")
+	if len(r.dispatcher.Pending(r.org, r.env, nil)) > 0 {
 		t.Error("the machine is listed")
 	}
 	r.discover("web1", agent.TrustFirstUse).becomes("web1")
@@ -144,7 +146,9 @@ func TestMachineThatClaimsExistingNameIsShownAndNoRuleAcceptsIt(t *testing.T) {
 		return err
 	})
 	trust := r.startDiscovery().Trust()
-	impostor, twin, otherTwin := r.discover("db1", trust), r.discover("twin", trust), r.discover("twin", trust)
+	impostor := r.discover("db1", trust)
+	twin := r.discover("twin", trust)
+	otherTwin := r.discover("twin", trust)
 	twin.listed()
 	otherTwin.listed()
 	r.startDiscovery("127.0.0.0/8")
@@ -165,12 +169,15 @@ func TestFloodOfPendingKeysCommitsNothingAndTokensStillEnroll(t *testing.T) {
 
 func floodWithPendingKeys(t *testing.T, keys int) {
 	unpaced := limits.Default() // like RabbitMQ, which does not slow down a sender
-	unpaced.MessagesPerSecond, unpaced.BytesPerSecond = 1e6, 1<<30
+	unpaced.MessagesPerSecond = 1e6
+	unpaced.BytesPerSecond = 1 << 30
 	r := newRigWithLimits(t, unpaced)
-	discovery, token := r.startDiscovery("192.0.2.0/24"), r.newToken(1)
+	discovery := r.startDiscovery("192.0.2.0/24")
+	token := r.newToken(1)
 	r.discover("first", discovery.Trust()).listed()
 	before := r.db.Local().Index()
-	s, sealing := r.newAgent().dial(bus.EnrollUser(discovery.ID), discovery.PrivateKey()), r.newAgent().sealingKey()
+	s := r.newAgent().dial(bus.EnrollUser(discovery.ID), discovery.PrivateKey())
+	sealing := r.newAgent().sealingKey()
 	flood := func(n int) {
 		for range n {
 			a := r.newAgent()

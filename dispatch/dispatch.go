@@ -215,7 +215,8 @@ func (d *Dispatcher) runLinks(ctx context.Context) error {
 func (d *Dispatcher) runQueueCleanup(ctx context.Context) error {
 	var known map[string]bool
 	for {
-		ws, began := state.NewWatchSet(), time.Now()
+		ws := state.NewWatchSet()
+		began := time.Now()
 		current := map[string]bool{}
 		for _, id := range state.Keys[model.Agent](d.cfg.Store.Local().Watched(ws), model.AllAgents) {
 			current[id] = true

@@ -20,7 +20,8 @@ func TestOrdersAndReplies(t *testing.T) {
 		t.Fatalf("welcome %+v, refusal %q", w, no)
 	}
 	s, ds := a.connect()
-	first, second := r.queueChange(a, 2), r.queueChange(a, 1)
+	first := r.queueChange(a, 2)
+	second := r.queueChange(a, 1)
 
 	o, _ := a.nextOrder(ds)
 	if row, ok := state.Get[model.Order](r.db.Local(), o.ID); !ok || row.ChangeID != first {
@@ -106,7 +107,8 @@ func TestOrderSurvivesLossOfHub(t *testing.T) {
 func TestForgedReplyIsRefused(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
-	a, b := r.newAgent(), r.newAgent()
+	a := r.newAgent()
+	b := r.newAgent()
 	tok := r.newToken(0)
 	a.enroll(tok, "web1")
 	b.enroll(tok, "web2")

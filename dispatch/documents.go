@@ -66,7 +66,8 @@ func (q *answerQueues) add(orgID string, a inventory.Answer) (backlog <-chan str
 		q.batches[orgID] = list
 	}
 	last := list[len(list)-1]
-	last.answers, last.bytes = append(last.answers, a), last.bytes+len(a.Value)
+	last.answers = append(last.answers, a)
+	last.bytes = last.bytes + len(a.Value)
 	select {
 	case q.wake <- struct{}{}:
 	default:
@@ -87,7 +88,8 @@ func (q *answerQueues) take() map[string]*answerBatch {
 		for _, a := range list[0].answers {
 			delete(q.queued, answerKey{a.HostID, a.RunID})
 		}
-		if q.batches[orgID] = slices.Delete(list, 0, 1); len(list) == 1 {
+		q.batches[orgID] = slices.Delete(list, 0, 1)
+		if len(list) == 1 {
 			delete(q.batches, orgID)
 		}
 	}

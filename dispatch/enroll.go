@@ -150,7 +150,8 @@ func stepOutcomes(r wire.Result) []agents.StepOutcome {
 	}
 	for _, s := range r.StepResults() {
 		o := stepOutcome(s)
-		o.Started, o.Ended = times[s.Step].Started, times[s.Step].Ended
+		o.Started = times[s.Step].Started
+		o.Ended = times[s.Step].Ended
 		out = append(out, o)
 	}
 	return out

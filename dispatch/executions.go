@@ -63,7 +63,9 @@ func (q *reportQueues) add(orgID string, r report) {
 	if q.queued[r.key()] || q.bytes[orgID]+r.size() > waitingOutput {
 		return
 	}
-	q.queued[r.key()], q.reports[orgID], q.bytes[orgID] = true, append(q.reports[orgID], r), q.bytes[orgID]+r.size()
+	q.queued[r.key()] = true
+	q.reports[orgID] = append(q.reports[orgID], r)
+	q.bytes[orgID] = q.bytes[orgID] + r.size()
 	select {
 	case q.wake <- struct{}{}:
 	default:
@@ -76,12 +78,15 @@ func (q *reportQueues) take() map[string][]report {
 	defer q.mu.Unlock()
 	taken := map[string][]report{}
 	for orgID, all := range q.reports {
-		n, size := 0, 0
+		n := 0
+		size := 0
 		for ; n < min(len(all), reportsPerCommit) && size < bytesPerCommit; n++ {
 			size += all[n].size()
 			delete(q.queued, all[n].key())
 		}
-		taken[orgID], q.reports[orgID], q.bytes[orgID] = all[:n], slices.Clone(all[n:]), q.bytes[orgID]-size
+		taken[orgID] = all[:n]
+		q.reports[orgID] = slices.Clone(all[n:])
+		q.bytes[orgID] = q.bytes[orgID] - size
 		if n == len(all) {
 			delete(q.reports, orgID)
 			delete(q.bytes, orgID)
@@ -151,7 +156,8 @@ func (d *Dispatcher) recordReports(ctx context.Context, orgID string, reports []
 // answerClaim sends the grant for an execution, or a denial if that is nil.
 func (d *Dispatcher) answerClaim(ctx context.Context, to sender, c wire.Claim, e *model.ExecutionRow) {
 	d.sendLater(ctx, to, wire.KindGrant, false, func(r state.Reader) (any, bool) {
-		g, found := wire.Grant{Claim: c, Denied: e == nil}, true
+		g := wire.Grant{Claim: c, Denied: e == nil}
+		found := true
 		if e != nil && e.Content != "" {
 			g.Content, found = state.Content(r, e.OrgID, e.Content)
 		}
@@ -182,7 +188,8 @@ func (d *Dispatcher) sendLater(ctx context.Context, to sender, kind wire.Kind, s
 func (d *Dispatcher) runOffers(ctx context.Context) error {
 	attempts := map[string]attempt{} // by id
 	for ctx.Err() == nil {
-		ws, began := state.NewWatchSet(), time.Now()
+		ws := state.NewWatchSet()
+		began := time.Now()
 		var next time.Time
 		attempts, next = d.offerDue(ctx, d.cfg.Store.Local().Watched(ws), attempts)
 		took := time.Since(began)
@@ -197,12 +204,16 @@ func (d *Dispatcher) runOffers(ctx context.Context) error {
 // offerDue sends the offers that are due. It returns the new attempts, and when to call it again. It forgets the attempts of agents that
 // are offline, so that they get their offers as soon as they return.
 func (d *Dispatcher) offerDue(ctx context.Context, view *state.View, before map[string]attempt) (map[string]attempt, time.Time) {
-	clock, attempts, rollouts := time.Now(), map[string]attempt{}, map[string]bool{}
-	now, next := view.WithTime(clock).Now(), clock.Add(time.Hour)
+	clock := time.Now()
+	attempts := map[string]attempt{}
+	rollouts := map[string]bool{}
+	now := view.WithTime(clock).Now()
+	next := clock.Add(time.Hour)
 	open := state.List[model.ExecutionRow](view, model.OpenExecutions)
 	slices.SortStableFunc(open, func(a, b *model.ExecutionRow) int { return a.Created.Compare(b.Created) })
 	for _, e := range open {
-		rollouts[e.Rollout], next = true, clock.Add(d.cfg.MinBackoff/2)
+		rollouts[e.Rollout] = true
+		next = clock.Add(d.cfg.MinBackoff / 2)
 		if agents.Overdue(view, e, now) != "" {
 			d.reports.add(e.OrgID, report{agentID: e.AgentID, id: e.ID})
 			continue
@@ -210,13 +221,15 @@ func (d *Dispatcher) offerDue(ctx context.Context, view *state.View, before map[
 		if p, known := state.Get[model.Presence](view, e.AgentID); known && !p.Up || agents.Halted(view, e) {
 			continue
 		}
-		at, kill := before[e.ID], agents.Killed(view, e)
+		at := before[e.ID]
+		kill := agents.Killed(view, e)
 		if !clock.Before(at.next) || kill != at.cancel {
 			d.sendLater(ctx, sender{e.OrgID, e.AgentID}, wire.KindExecution, at.wait > 0, func(r state.Reader) (any, bool) {
 				payload, ok := state.Content(r, e.OrgID, e.PayloadDigest)
 				return wire.Execution{ID: e.ID, Kind: e.Kind, Payload: payload, Limit: e.Limit, Kill: kill}, ok
 			})
-			at.wait, at.cancel = min(2*max(at.wait, d.cfg.MinBackoff), d.cfg.Heartbeat), kill
+			at.wait = min(2*max(at.wait, d.cfg.MinBackoff), d.cfg.Heartbeat)
+			at.cancel = kill
 			at.next = clock.Add(at.wait)
 		}
 		attempts[e.ID] = at
@@ -240,7 +253,9 @@ func (d *Dispatcher) onExecution(ctx context.Context, l *link, kind wire.Kind, d
 	if d.presence.markSeen(a.ID, l.name, wire.Presence{}, time.Now()) {
 		d.wakeOutbox(a.ID)
 	}
-	view, id := d.cfg.Store.Local(), claim.ID+lines.ID+outcome.ID // only one is set
+	// Only one is set.
+	view := d.cfg.Store.Local()
+	id := claim.ID + lines.ID + outcome.ID
 	e, open := state.Find[model.ExecutionRow](view, model.OpenExecution(a.ID, id))
 	switch {
 	case kind == wire.KindClaim && (claim.Token == "" || len(claim.Token) > maxToken || len(id) > maxToken):

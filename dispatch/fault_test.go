@@ -68,7 +68,8 @@ func TestHangingHubDelaysNoOrders(t *testing.T) {
 			a := r.newAgent()
 			a.enroll(tok, fmt.Sprint("web", i))
 			_, ds := a.connect()
-			agents, queues = append(agents, a), append(queues, ds)
+			agents = append(agents, a)
+			queues = append(queues, ds)
 		}
 		poll.Until(r.t, "the second link", second.Load)
 		close(hang)
@@ -196,7 +197,9 @@ func TestReplyIsRetriedWhenStoreFails(t *testing.T) {
 			poll.Until(r.t, "an attempt", func() bool { return f.tries.Load() > 0 })
 			if !errors.Is(failure, state.ErrFenced) { // a fenced leader stops, so it needs no pause
 				<-time.After(300 * time.Millisecond)
-				if n, took := f.tries.Load(), time.Since(began); n > 20+int64(2*took/time.Second) { // other duties write too
+				n := f.tries.Load()
+				took := time.Since(began)
+				if n > 20+int64(2*took/time.Second) { // other duties write too
 					t.Errorf("%d tries in %s", n, took)
 				}
 			}
@@ -258,7 +261,8 @@ func TestDeletedAgentLosesItsQueue(t *testing.T) {
 	for open := true; open; {
 		select {
 		case m, ok := <-ds:
-			if open = ok; ok {
+			open = ok
+			if ok {
 				_ = m.Ack()
 			}
 		case <-deadline:

@@ -67,7 +67,8 @@ func (a *FakeAgent) floodAs(user string, key ed25519.PrivateKey, exchange, routi
 func TestFloodingAgentDelaysNoOther(t *testing.T) {
 	ofHub := limits.Default()
 	t.Run("hub", func(t *testing.T) { testFlood(t, newRigWithLimits(t, ofHub)) })
-	ofHub.MessagesPerSecond, ofHub.BytesPerSecond = 1e6, 1<<30
+	ofHub.MessagesPerSecond = 1e6
+	ofHub.BytesPerSecond = 1 << 30
 	t.Run("hub without limits", func(t *testing.T) { testFlood(t, newRigWithLimits(t, ofHub)) })
 }
 
@@ -86,7 +87,8 @@ func TestFloodingAgentDelaysNoOtherOnRabbitMQ(t *testing.T) {
 // checkDivertedAgentIsHeard lets an agent exceed its limit once. Its later heartbeats must still arrive.
 func checkDivertedAgentIsHeard(r *rig) {
 	r.newTerm()
-	a, started := r.newAgent(), time.Now()
+	a := r.newAgent()
+	started := time.Now()
 	a.enroll(r.newToken(1), "loud")
 	session, _ := a.connect()
 	for i := range 3 {
@@ -105,9 +107,11 @@ func checkDivertedAgentIsHeard(r *rig) {
 // testFlood floods the leader in each way that an agent has, while another agent carries out changes.
 func testFlood(t *testing.T, r *rig) {
 	disk := &diskStore{Store: nodeStore{r.db}}
-	r.store, r.heartbeat = disk, 2*time.Second
+	r.store = disk
+	r.heartbeat = 2 * time.Second
 	r.newTerm()
-	bad, good := r.newAgent(), r.newAgent()
+	bad := r.newAgent()
+	good := r.newAgent()
 	tok := r.newToken(2)
 	bad.enroll(tok, "bad")
 	good.enroll(tok, "good")
@@ -168,7 +172,8 @@ func testFlood(t *testing.T, r *rig) {
 // TestFloodOfEnrollmentsDelaysNoOther uses a token that was used up, with a broker that does not slow its holder down.
 func TestFloodOfEnrollmentsDelaysNoOther(t *testing.T) {
 	ofHub := limits.Default()
-	ofHub.MessagesPerSecond, ofHub.BytesPerSecond = 1e6, 1<<30
+	ofHub.MessagesPerSecond = 1e6
+	ofHub.BytesPerSecond = 1 << 30
 	r := newRigWithLimits(t, ofHub)
 	r.store = &diskStore{Store: nodeStore{r.db}}
 	r.newTerm()

@@ -104,7 +104,8 @@ func knownPin(ca model.BusCA, pin string) string {
 // exchangeKeys compares the keys in a heartbeat with those in the state. If they differ or are due, it records the agent's keys and
 // responds, in the background. It returns a problem if the agent trusts none of the organization's keys.
 func (d *Dispatcher) exchangeKeys(ctx context.Context, l *link, a *model.Agent, has reportedKeys) (problem string) {
-	view, trusted := d.cfg.Store.Local(), model.OrgPublicKeys(has.Organization)
+	view := d.cfg.Store.Local()
+	trusted := model.OrgPublicKeys(has.Organization)
 	row, ok := state.Get[model.OrgKey](view, a.OrgID)
 	if !ok {
 		return ""
@@ -157,7 +158,8 @@ func (d *Dispatcher) confirmKeys(ctx context.Context, l *link, from *model.Agent
 		answer.Replace = a.PublicKey
 	}
 	if ca := d.busCA(view); slices.Contains(ca.Replaced, has.CA) {
-		answer.OldCA, answer.NewCA = has.CA, ca.Cert
+		answer.OldCA = has.CA
+		answer.NewCA = ca.Cert
 	}
 	receiver := *a
 	receiver.SealingKey = has.Sealing.Public // an agent whose disk was rolled back lacks the recorded key

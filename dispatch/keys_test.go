@@ -47,7 +47,8 @@ func TestEveryChangeRunsOnceAcrossTwoRotations(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	oldToken := r.newToken(0)
-	busy, offline := r.newMachine(), r.enrollMachine(r.newToken(0), "web2")
+	busy := r.newMachine()
+	offline := r.enrollMachine(r.newToken(0), "web2")
 	offline.stop()
 	goOn := busy.block("0")
 	changes := map[*machine][]string{}

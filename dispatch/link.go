@@ -354,7 +354,8 @@ func (d *Dispatcher) onReply(ctx context.Context, l *link, data []byte) error {
 	case wire.KindResult:
 		var r wire.Result
 		if a, err = d.openAgentMessage(data, kind, &r); err == nil {
-			seq, order = r.Sequence, r.Order
+			seq = r.Sequence
+			order = r.Order
 			recorded = agents.ResultRecorded(d.cfg.Store.Local(), a.ID, r.Order)
 			record = func(tx *state.Tx) error { return agents.RecordResult(tx, a.ID, r.Order, stepOutcomes(r)) }
 			recordOutcome = func(tx *state.Tx) error {

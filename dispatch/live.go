@@ -41,11 +41,14 @@ func (l *liveOutput) add(e *model.ExecutionRow, text string) {
 	defer l.mu.Unlock()
 	l.last++
 	part := livePart{l.last, e.Rollout, e.HostID, text}
-	parts, size := append(l.parts[e.OrgID], part), l.bytes[e.OrgID]+part.size()
+	parts := append(l.parts[e.OrgID], part)
+	size := l.bytes[e.OrgID] + part.size()
 	for ; size > liveOfOrganization; parts = parts[1:] {
-		size, parts[0] = size-parts[0].size(), livePart{}
+		size = size - parts[0].size()
+		parts[0] = livePart{}
 	}
-	l.parts[e.OrgID], l.bytes[e.OrgID] = parts, size
+	l.parts[e.OrgID] = parts
+	l.bytes[e.OrgID] = size
 }
 
 // keep deletes the output of all rollouts but those with the given keys.
@@ -73,15 +76,19 @@ func (d *Dispatcher) Live(orgID, rolloutID, cursor string) model.LiveOutput {
 	}
 	d.live.mu.Lock()
 	defer d.live.mu.Unlock()
-	out, size, key := model.LiveOutput{Lines: []model.LiveLines{}}, 0, model.RolloutKey(orgID, rolloutID)
+	out := model.LiveOutput{Lines: []model.LiveLines{}}
+	size := 0
+	key := model.RolloutKey(orgID, rolloutID)
 	for _, p := range d.live.parts[orgID] {
 		if p.rollout != key || p.number <= after {
 			continue
 		}
-		if size += p.size(); size > liveOfResponse {
+		size += p.size()
+		if size > liveOfResponse {
 			break
 		}
-		out.Lines, after = append(out.Lines, model.LiveLines{Host: p.hostID, Text: p.text}), p.number
+		out.Lines = append(out.Lines, model.LiveLines{Host: p.hostID, Text: p.text})
+		after = p.number
 	}
 	out.Cursor = fmt.Sprintf("%d-%d", d.cfg.Term, after)
 	return out

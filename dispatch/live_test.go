@@ -11,7 +11,9 @@ import (
 func TestAgentsReadThePayloadOfCommands(t *testing.T) {
 	t.Parallel()
 	p := model.CommandPayload{Argv: []string{"a"}, As: "b", Repeat: true}
-	if ours, theirs := string(model.ToJSON(p)), string(model.ToJSON(wire.Command(p))); ours != theirs || model.ExecuteCommand != wire.ExecuteCommand {
+	ours := string(model.ToJSON(p))
+	theirs := string(model.ToJSON(wire.Command(p)))
+	if ours != theirs || model.ExecuteCommand != wire.ExecuteCommand {
 		t.Errorf("%s is not %s", ours, theirs)
 	}
 }
@@ -30,7 +32,8 @@ func TestLiveOutputIsBoundedForEachOrganization(t *testing.T) {
 	if n := len(d.Live("loud", "r", "").Lines); d.live.bytes["loud"] > liveOfOrganization || n == 0 || n > 4 {
 		t.Errorf("%d bytes are kept, and %d parts returned", d.live.bytes["loud"], n)
 	}
-	if d.live.keep(map[string]bool{"quiet/r": true}); len(d.live.parts) != 1 || len(d.live.bytes) != 1 {
+	d.live.keep(map[string]bool{"quiet/r": true})
+	if len(d.live.parts) != 1 || len(d.live.bytes) != 1 {
 		t.Errorf("the output of an ended rollout is kept: %v", d.live.bytes)
 	}
 }

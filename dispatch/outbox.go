@@ -56,7 +56,8 @@ func (d *Dispatcher) runOutbox(ctx context.Context) error {
 	defer o.wg.Wait()
 	o.findOutOfSync()
 	for {
-		ws, start := state.NewWatchSet(), time.Now()
+		ws := state.NewWatchSet()
+		start := time.Now()
 		view := d.cfg.Store.Local().Watched(ws)
 		hosts := slices.DeleteFunc(d.hostsWithoutOrder(view), func(h string) bool { return time.Now().Before(o.retryHostAt[h]) })
 		took := time.Since(start)

@@ -49,7 +49,8 @@ func (c tappedConn) Read(b []byte) (int, error) {
 // newTappedMachine starts a real agent, and a dispatcher with the same interval of heartbeats.
 func (r *rig) newTappedMachine() (*machine, *wiretap) {
 	r.stopDispatch()
-	tap, dial := &wiretap{}, r.dial
+	tap := &wiretap{}
+	dial := r.dial
 	r.dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
 		onRead := func(b []byte) { tap.heartbeats.Add(int64(bytes.Count(b, []byte(`"kind":"presence"`)))) }
 		if addr == r.addr {
@@ -144,7 +145,8 @@ func TestAgentIsDownWhenItsRepeatsEnd(t *testing.T) {
 		s, _ := a.connect()
 		hb := wire.Presence{Agent: a.id, Version: "v1", Started: time.Now(), Connected: time.Now()}
 		for _, problem := range []string{"", "", "disk full", "disk full", "disk full", "disk full", "disk full", ""} {
-			hb.Age, hb.Problem = time.Since(hb.Connected), problem
+			hb.Age = time.Since(hb.Connected)
+			hb.Problem = problem
 			a.send(s, wire.KindPresence, bus.TopicPresence, hb)
 			advance(r.heartbeat)
 			if p, _ := state.Get[model.Presence](r.db.Local(), a.id); !p.Up || p.Problem != problem {

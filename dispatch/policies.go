@@ -60,14 +60,16 @@ func (ps *policies) takeHeard() map[string]wire.Presence {
 
 // listDue returns the policies that have changed, and those that heartbeats ask for, by agent id.
 func (ps *policies) listDue(view *state.View, heard map[string]wire.Presence) map[string]policy {
-	due, builder := map[string]policy{}, policyBuilder{view: view, applications: map[applicationKey]applicationRules{}}
+	due := map[string]policy{}
+	builder := policyBuilder{view: view, applications: map[applicationKey]applicationRules{}}
 	if view.Position() != ps.position && len(ps.known) > 0 {
 		difference := view.DifferenceFrom(ps.position)
 		for id, p := range ps.known {
 			if !difference.Affects(p.dependsOn) {
 				continue
 			}
-			if was := p.message.Digest; !builder.build(p) {
+			was := p.message.Digest
+			if !builder.build(p) {
 				delete(ps.known, id)
 			} else if p.message.Digest != was {
 				due[id] = *p
@@ -126,7 +128,9 @@ func (d *Dispatcher) runPolicies(ctx context.Context) error {
 
 func (d *Dispatcher) sendPolicy(ctx context.Context, view *state.View, p policy) {
 	m := p.message
-	m.Epoch, m.Index, m.Issued = view.Epoch(), view.Index(), view.Now()
+	m.Epoch = view.Epoch()
+	m.Index = view.Index()
+	m.Issued = view.Now()
 	body, err := sealFor(view, m.Agent, wire.KindPolicy, m)
 	if err != nil {
 		d.log.Log(ctx, d.levelFor(m.Agent), "cannot make a policy", "agent", m.Agent, "error", err)
@@ -164,22 +168,29 @@ func (b policyBuilder) build(p *policy) bool {
 	if !ok {
 		return false
 	}
-	rules, inherited, enforces := &wire.Rules{}, agents.HostDrift(r, h), false
+	rules := &wire.Rules{}
+	inherited := agents.HostDrift(r, h)
+	enforces := false
 	var digests []string
 	for _, a := range agents.Applications(r, h.ID) {
 		found := b.application(a, inherited)
-		rules.Applications, digests = append(rules.Applications, found.groups), append(digests, found.digest)
+		rules.Applications = append(rules.Applications, found.groups)
+		digests = append(digests, found.digest)
 		enforces = enforces || found.enforces
 	}
 	if enforces {
 		rules.Suspended = suspensions(r, h, p.message.Rules)
 	} else {
-		rules.Applications, digests = nil, nil
+		rules.Applications = nil
+		digests = nil
 	}
 	if h.Pause != nil {
 		rules.PausedUntil = h.Pause.Until
 	}
-	p.orgID, p.message.Rules, p.message.Digest, p.dependsOn = h.OrgID, rules, "", ws.Take()
+	p.orgID = h.OrgID
+	p.message.Rules = rules
+	p.message.Digest = ""
+	p.dependsOn = ws.Take()
 	if enforces || h.Pause != nil {
 		p.message.Digest = wire.Digest(model.ToJSON([]any{digests, rules.Suspended, rules.PausedUntil}))
 	}

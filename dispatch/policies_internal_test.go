@@ -37,7 +37,8 @@ func changePolicies(t *testing.T, hosts int) {
 			return err
 		}
 		app := model.Application{Name: "web", Packages: []model.Package{{Name: "a"}, {Name: "b"}, {Name: "c"}}}
-		app.DriftAttempts, app.Packages[2].Drift = 2, model.DriftReport
+		app.DriftAttempts = 2
+		app.Packages[2].Drift = model.DriftReport
 		_, err = orchestrate.CreateApplication(tx, org.ID, app)
 		return err
 	})

@@ -214,7 +214,8 @@ func (p *presence) markSilentDown(up []string, now time.Time) {
 		current[""] = current[""] && current[hub]
 	}
 	for _, id := range up {
-		s, limit := p.seen[id], maxMissedHeartbeats*p.heartbeat
+		s := p.seen[id]
+		limit := maxMissedHeartbeats * p.heartbeat
 		if !current[s.hub] {
 			limit *= lateFactor
 		}
@@ -235,7 +236,8 @@ func (p *presence) takeTransitions() (ts []agents.Transition, done []func()) {
 		ts = append(ts, t)
 	}
 	clear(p.unrecorded)
-	done, p.onRecorded = p.onRecorded, nil
+	done = p.onRecorded
+	p.onRecorded = nil
 	return ts, done
 }
 
@@ -272,7 +274,8 @@ func (d *Dispatcher) runPresence(ctx context.Context) error {
 			}
 		}
 		ts, done := d.presence.takeTransitions()
-		if ts = newTransitions(d.cfg.Store.Local(), ts); len(ts) > 0 {
+		ts = newTransitions(d.cfg.Store.Local(), ts)
+		if len(ts) > 0 {
 			if err := d.recordTransitions(ctx, ts); err != nil {
 				d.log.Debug("presence not recorded yet", "agents", len(ts), "error", err)
 				d.presence.returnTransitions(ts, done)

@@ -55,7 +55,8 @@ func TestLateStopMessageIsIgnored(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
 	p := newPresence(heartbeat, now)
-	first, second := now.Add(-time.Hour), now.Add(-time.Second)
+	first := now.Add(-time.Hour)
+	second := now.Add(-time.Second)
 	p.markSeen("a", "h1", wire.Presence{Version: "v1", Started: first}, now)
 	if !p.markSeen("a", "h2", wire.Presence{Version: "v1", Started: second}, now) {
 		t.Error("a restart does not count as a connect")
@@ -134,7 +135,8 @@ func TestRepliesCountAsHeartbeats(t *testing.T) {
 func TestRemovingLinkKeepsItsSuccessor(t *testing.T) {
 	t.Parallel()
 	d := New(Config{})
-	first, second := &link{name: "h"}, &link{name: "h"}
+	first := &link{name: "h"}
+	second := &link{name: "h"}
 	removeFirst := d.addLink(first)
 	removeSecond := d.addLink(second)
 	removeFirst()

@@ -20,7 +20,8 @@ func TestInvalidHeartbeatDelaysNoOther(t *testing.T) {
 	t.Parallel()
 	inVirtualTime(t, func(t *testing.T, r *rig) {
 		tok := r.newToken(2)
-		bad, good := r.newAgent(), r.newAgent()
+		bad := r.newAgent()
+		good := r.newAgent()
 		bad.enroll(tok, "bad")
 		good.enroll(tok, "good")
 		session, _ := bad.connect()
@@ -112,7 +113,9 @@ func TestNextLeaderRecordsStopMessage(t *testing.T) {
 			inVirtualTime(t, func(t *testing.T, r *rig) {
 				r.stopDispatch()
 				f := &failingStore{DB: r.db}
-				r.store, r.heartbeat = f, time.Hour // agents do not go down by silence
+				// agents do not go down by silence
+				r.store = f
+				r.heartbeat = time.Hour
 				r.startDispatch()
 				a := r.newAgent()
 				a.enroll(r.newToken(0), "web1")

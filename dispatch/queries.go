@@ -63,7 +63,8 @@ func (s *pendingQueries) add(q *pendingQuery) (done func(), err error) {
 		defer s.mu.Unlock()
 		delete(s.byID, q.query.ID)
 		s.places.Add(-1, q.orgID)
-		if s.perAgent[agent]--; s.perAgent[agent] == 0 {
+		s.perAgent[agent]--
+		if s.perAgent[agent] == 0 {
 			delete(s.perAgent, agent)
 		}
 	}, nil

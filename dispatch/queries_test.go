@@ -32,7 +32,8 @@ func newQueryRig(t *testing.T) *rig {
 
 // query starts a query to the agent of a host.
 func (r *rig) query(hostID string, limit time.Duration) *runningQuery {
-	a, d := &runningQuery{done: make(chan struct{})}, r.dispatcher
+	a := &runningQuery{done: make(chan struct{})}
+	d := r.dispatcher
 	go func() {
 		defer close(a.done)
 		ctx, cancel := context.WithTimeout(r.ctx, limit)
@@ -106,7 +107,8 @@ func TestQueryIsAnswered(t *testing.T) {
 	}
 	a.answer(s, q, wire.Answer{Part: []byte("first"), End: true})
 	a.answer(s, q, wire.Answer{Part: []byte("second"), End: true})
-	if asked.wait(t); asked.err != nil || string(asked.answer.Part) != "first" {
+	asked.wait(t)
+	if asked.err != nil || string(asked.answer.Part) != "first" {
 		t.Errorf("%+v, %v", asked.answer, asked.err)
 	}
 	for code, want := range map[string]model.Code{
@@ -120,7 +122,8 @@ func TestQueryIsAnswered(t *testing.T) {
 		}
 		q = next
 		a.answer(s, q, wire.Answer{Code: code, Text: "because"})
-		if asked.wait(t); model.CodeOf(asked.err) != want || !strings.Contains(asked.err.Error(), "because") {
+		asked.wait(t)
+		if model.CodeOf(asked.err) != want || !strings.Contains(asked.err.Error(), "because") {
 			t.Errorf("%s: %v, want %s", code, asked.err, want)
 		}
 	}
@@ -134,11 +137,13 @@ func TestQueryWithoutAnswerFails(t *testing.T) {
 	s, ds := a.connect()
 	host := r.hostOf(a)
 	silent := r.query(host, 300*time.Millisecond)
-	if silent.wait(t); model.CodeOf(silent.err) != model.Unavailable || !strings.Contains(silent.err.Error(), "did not answer in time") {
+	silent.wait(t)
+	if model.CodeOf(silent.err) != model.Unavailable || !strings.Contains(silent.err.Error(), "did not answer in time") {
 		t.Errorf("silent: %v", silent.err)
 	}
 	none := r.query("no such host", within)
-	if none.wait(t); model.CodeOf(none.err) != model.Conflict || !strings.Contains(none.err.Error(), "no agent yet") {
+	none.wait(t)
+	if model.CodeOf(none.err) != model.Conflict || !strings.Contains(none.err.Error(), "no agent yet") {
 		t.Errorf("none: %v", none.err)
 	}
 	// The agent stops while the query is pending.
@@ -147,11 +152,13 @@ func TestQueryWithoutAnswerFails(t *testing.T) {
 	started := time.Now()
 	a.send(s, wire.KindPresence, bus.TopicPresence, wire.Presence{Agent: a.id, Version: "v", Started: started})
 	a.send(s, wire.KindPresence, bus.TopicPresence, wire.Presence{Agent: a.id, Started: started, Stopping: true})
-	if cut.wait(t); model.CodeOf(cut.err) != model.Conflict || !strings.Contains(cut.err.Error(), "down since") {
+	cut.wait(t)
+	if model.CodeOf(cut.err) != model.Conflict || !strings.Contains(cut.err.Error(), "down since") {
 		t.Errorf("cut off: %v", cut.err)
 	}
 	down := r.query(host, within)
-	if down.wait(t); model.CodeOf(down.err) != model.Conflict || !strings.Contains(down.err.Error(), "down since") {
+	down.wait(t)
+	if model.CodeOf(down.err) != model.Conflict || !strings.Contains(down.err.Error(), "down since") {
 		t.Errorf("down: %v", down.err)
 	}
 }
@@ -159,7 +166,8 @@ func TestQueryWithoutAnswerFails(t *testing.T) {
 func TestForeignAnswersAreIgnored(t *testing.T) {
 	t.Parallel()
 	r := newQueryRig(t)
-	a, b := r.newAgent(), r.newAgent()
+	a := r.newAgent()
+	b := r.newAgent()
 	a.enroll(r.newToken(0), "web1")
 	b.enroll(r.newToken(0), "web2")
 	s, ds := a.connect()
@@ -176,7 +184,8 @@ func TestForeignAnswersAreIgnored(t *testing.T) {
 	a.send(s, wire.KindAnswer, bus.TopicReply, wire.SealedAnswer{Agent: a.id, Query: q.ID, Body: []byte("rubbish")})
 	a.send(s, wire.KindAnswer, bus.TopicReply, json.RawMessage(`{"body":7}`))
 	a.answer(s, q, wire.Answer{Part: []byte("mine"), End: true})
-	if asked.wait(t); asked.err != nil || string(asked.answer.Part) != "mine" {
+	asked.wait(t)
+	if asked.err != nil || string(asked.answer.Part) != "mine" {
 		t.Errorf("%q, %v", asked.answer.Part, asked.err)
 	}
 }
@@ -191,7 +200,8 @@ func TestQueryEndsWhenLeaderChanges(t *testing.T) {
 	before := r.query(host, within)
 	q := a.nextQuery(ds)
 	r.newTerm()
-	if before.wait(t); !errors.Is(before.err, dispatch.ErrStopped) {
+	before.wait(t)
+	if !errors.Is(before.err, dispatch.ErrStopped) {
 		t.Errorf("%v", before.err)
 	}
 	after := r.query(host, within)
@@ -201,7 +211,8 @@ func TestQueryEndsWhenLeaderChanges(t *testing.T) {
 		next = a.nextQuery(ds)
 	}
 	a.answer(s, next, wire.Answer{Part: []byte("new"), End: true})
-	if after.wait(t); after.err != nil || string(after.answer.Part) != "new" {
+	after.wait(t)
+	if after.err != nil || string(after.answer.Part) != "new" {
 		t.Errorf("%q, %v", after.answer.Part, after.err)
 	}
 }
@@ -209,7 +220,8 @@ func TestQueryEndsWhenLeaderChanges(t *testing.T) {
 func TestQueriesPerAgentAreLimited(t *testing.T) {
 	t.Parallel()
 	r := newQueryRig(t)
-	a, b := r.newAgent(), r.newAgent()
+	a := r.newAgent()
+	b := r.newAgent()
 	a.enroll(r.newToken(0), "web1")
 	b.enroll(r.newToken(0), "web2")
 	s, ds := a.connect()
@@ -225,19 +237,22 @@ func TestQueriesPerAgentAreLimited(t *testing.T) {
 		ids[q.ID] = q
 	}
 	more := r.query(host, within)
-	if more.wait(t); model.CodeOf(more.err) != model.Unavailable || !strings.Contains(more.err.Error(), "too many pending queries") {
+	more.wait(t)
+	if model.CodeOf(more.err) != model.Unavailable || !strings.Contains(more.err.Error(), "too many pending queries") {
 		t.Errorf("%v", more.err)
 	}
 	theirs := r.query(r.hostOf(b), within)
 	b.answer(sb, b.nextQuery(dsb), wire.Answer{End: true})
-	if theirs.wait(t); theirs.err != nil {
+	theirs.wait(t)
+	if theirs.err != nil {
 		t.Errorf("another agent: %v", theirs.err)
 	}
 	for _, q := range ids {
 		a.answer(s, q, wire.Answer{End: true})
 	}
 	for _, o := range out {
-		if o.wait(t); o.err != nil {
+		o.wait(t)
+		if o.err != nil {
 			t.Error(o.err)
 		}
 	}

@@ -24,7 +24,8 @@ func TestRestoreRecordsFinishedChanges(t *testing.T) {
 	t.Parallel()
 	r, m := newRestoreRig(t)
 	r.stopDispatch()
-	succeeded, failed := m.queue("one", "two"), m.queue("three", "bad", "four")
+	succeeded := m.queue("one", "two")
+	failed := m.queue("three", "bad", "four")
 	snapshot := r.db.Save(t)
 	r.startDispatch()
 	m.waitDone(failed)
@@ -191,7 +192,8 @@ func TestRestoreWhileAgentIsDown(t *testing.T) {
 	if c := m.waitDone(more); c.Failed() {
 		t.Errorf("the change from after the restore: %+v", c)
 	}
-	if changes, _ = orchestrate.Changes(r.db.Local(), host.OrgID, m.host, orchestrate.ChangeFilter{Processed: true}, plan.SeeAll); changes[0].Waiting+changes[1].Waiting != "" {
+	changes, _ = orchestrate.Changes(r.db.Local(), host.OrgID, m.host, orchestrate.ChangeFilter{Processed: true}, plan.SeeAll)
+	if changes[0].Waiting+changes[1].Waiting != "" {
 		t.Errorf("the changes still show a reason: %+v", changes)
 	}
 	if m.runs("once") != 1 || m.runs("more") != 1 {

@@ -103,8 +103,10 @@ func startRig(t *testing.T, ofHub limits.Limits, listen func(network, addr strin
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	r := &rig{t: t, ctx: ctx, db: statetest.New(t, orchestrate.Tables()...), term: 1, heartbeat: 200 * time.Millisecond, limits: ofHub, log: slog.New(slog.DiscardHandler)}
-	r.addr, r.trusted = fmt.Sprint("127.0.0.1:", ports[0]), fmt.Sprint("127.0.0.1:", ports[1])
-	r.listen, r.dial = listen, dial
+	r.addr = fmt.Sprint("127.0.0.1:", ports[0])
+	r.trusted = fmt.Sprint("127.0.0.1:", ports[1])
+	r.listen = listen
+	r.dial = dial
 	t.Cleanup(func() { r.stopDispatch(); cancel(); r.hub.Load().Close() })
 	r.update(func(tx *state.Tx) error {
 		org, err := orchestrate.CreateOrganization(tx, model.Organization{Name: "acme"}, "", false)
@@ -115,7 +117,8 @@ func startRig(t *testing.T, ofHub limits.Limits, listen func(network, addr strin
 		if err != nil {
 			return err
 		}
-		r.org, r.env = org.ID, env.ID
+		r.org = org.ID
+		r.env = env.ID
 		return nil
 	})
 	r.keys = wire.OrganizationKeys(r.orgKeys().Public)
@@ -142,7 +145,8 @@ func (r *rig) startHub() {
 		})
 		return ln
 	}
-	ln, inner := listen(r.addr), listen(r.trusted)
+	ln := listen(r.addr)
+	inner := listen(r.trusted)
 	h := hub.New(hub.Config{Auth: bus.NewPolicy(keys{r.db}, bus.PolicyOptions{}), Log: slog.New(slog.DiscardHandler), Limits: r.limits, ReportRepeats: 20 * time.Millisecond})
 	go h.ServeTrusted(r.ctx, inner)
 	r.hub.Store(h)
@@ -173,7 +177,8 @@ func (r *rig) startDispatch() {
 	done := make(chan error, 1)
 	go func() { done <- d.Run(ctx) }()
 	r.dispatcher = d
-	r.stop, r.done = cancel, done
+	r.stop = cancel
+	r.done = done
 }
 
 // makeHub returns a hub that is connected to by dial.

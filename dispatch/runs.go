@@ -45,7 +45,9 @@ type runRequest struct {
 func (d *Dispatcher) runRuns(ctx context.Context) error {
 	s := runSender{d: d}
 	for ctx.Err() == nil {
-		view, ws, pause := d.cfg.Store.Local(), state.NewWatchSet(), time.Hour
+		view := d.cfg.Store.Local()
+		ws := state.NewWatchSet()
+		pause := time.Hour
 		if len(state.Keys[model.RunRow](view.Watched(ws), model.OpenRuns)) > 0 {
 			pause = d.cfg.MinBackoff / 2
 		}
@@ -68,7 +70,10 @@ func (s *runSender) findDue(view *state.View) (due []runRequest, more bool) {
 	rows := state.List[model.RunRow](view, model.OpenRuns)
 	slices.SortFunc(rows, inventory.NewestFirst)
 	var runs []inventory.Run
-	attempts, ofAgent, ofOrganization, now := map[runAgent]attempt{}, map[string]int{}, map[string]int{}, time.Now()
+	attempts := map[runAgent]attempt{}
+	ofAgent := map[string]int{}
+	ofOrganization := map[string]int{}
+	now := time.Now()
 	for _, row := range slices.Backward(rows) {
 		if lookup.Suspended(view, row.OrgID) {
 			continue
@@ -98,7 +103,8 @@ func (s *runSender) findDue(view *state.View) (due []runRequest, more bool) {
 			attempts[runAgent{row.ID, a.ID}] = at
 		}
 	}
-	s.runs, s.attempts = runs, attempts
+	s.runs = runs
+	s.attempts = attempts
 	return due, more
 }
 
@@ -160,7 +166,8 @@ func (d *Dispatcher) encodeCollect(view *state.View, a *model.Agent, runID, comm
 func (d *Dispatcher) runCleanup(ctx context.Context) error {
 	var cleaned state.Position
 	for minute := 0; ; minute++ {
-		if sleep(ctx, time.Minute); ctx.Err() != nil {
+		sleep(ctx, time.Minute)
+		if ctx.Err() != nil {
 			return nil
 		}
 		view := d.cfg.Store.Local().WithTime(time.Now())

@@ -14,7 +14,8 @@ import (
 func TestFakeAgentEnrollsAfterASuspension(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
-	a, token := r.newAgent(), r.newToken(1)
+	a := r.newAgent()
+	token := r.newToken(1)
 	r.update(rulestest.Suspend(r.org))
 	if _, refusal := a.enroll(token, "web1"); !strings.Contains(refusal, "suspended") {
 		t.Fatalf("the refusal is %q", refusal)
@@ -38,7 +39,8 @@ func TestOrderThatOutlastsASuspensionReachesFakeAgent(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		o.Issued, o.Expires = o.Issued.Add(-2*time.Hour), o.Expires.Add(-2*time.Hour)
+		o.Issued = o.Issued.Add(-2 * time.Hour)
+		o.Expires = o.Expires.Add(-2 * time.Hour)
 		return state.Put(tx, o)
 	})
 	r.update(rulestest.Suspend(r.org))

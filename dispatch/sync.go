@@ -130,7 +130,9 @@ func syncState(s wire.SyncState) agents.SyncState {
 				continue
 			}
 			if r.Status == wire.StatusError || r.Status == wire.StatusInterrupted || r.Status == wire.StatusUndone {
-				r.Error, text = text, "" // the text is that of the first failed step
+				// The text is that of the first failed step.
+				r.Error = text
+				text = ""
 			}
 			o.Steps = append(o.Steps, stepOutcome(r))
 		}

@@ -50,7 +50,9 @@ func (w *waitingList) put(r state.Reader, orgID string, c *orchestrate.Candidate
 		}
 		w.drop(orgID, func(other orchestrate.Candidate) bool { return other.EnvID == c.EnvID && !other.Pending(r) })
 	}
-	all, neighbors, own := w.byOrg[orgID][c.EnvID], 0, network(c.Address)
+	all := w.byOrg[orgID][c.EnvID]
+	neighbors := 0
+	own := network(c.Address)
 	for code, other := range all {
 		if code == c.Code {
 			continue
@@ -106,12 +108,14 @@ func (w *waitingList) list(r state.Reader, now time.Time, orgID, envID string, c
 	w.drop(orgID, func(c orchestrate.Candidate) bool {
 		return c.EnvID == envID && (now.Sub(c.Seen) > pendingSilence || !c.Pending(r))
 	})
-	all, names := w.byOrg[orgID][envID], map[string]int{}
+	all := w.byOrg[orgID][envID]
+	names := map[string]int{}
 	for _, c := range all {
 		names[c.Name]++
 	}
 	for _, c := range all {
-		if c.Shared = names[c.Name] > 1; codes == nil {
+		c.Shared = names[c.Name] > 1
+		if codes == nil {
 			c.Inventory = nil
 		}
 		if codes == nil || slices.Contains(codes, c.Code) {

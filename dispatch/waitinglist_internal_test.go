@@ -15,9 +15,12 @@ import (
 
 func TestWaitingListIsBoundedAndForgetsSilentMachines(t *testing.T) {
 	t.Parallel()
-	w, list, start := rulestest.New(t), newWaitingList(), time.Now()
+	w := rulestest.New(t)
+	list := newWaitingList()
+	start := time.Now()
 	w.Do(func(tx *state.Tx) error { return state.Put(tx, &model.DiscoveryRow{EnvID: w.Env, OrgID: w.Org}) })
-	view, made := w.DB.Local(), 0
+	view := w.DB.Local()
+	made := 0
 	fill := func(org string, n int, at time.Time, address func(i int) netip.Addr) (listed int) {
 		for i := range n {
 			made++
@@ -50,7 +53,9 @@ func TestWaitingListIsBoundedAndForgetsSilentMachines(t *testing.T) {
 
 	list = newWaitingList()
 	list.places = limits.NewShares(100)
-	if first, second := fill("one", 100, start, unknown), fill("two", 10, start, unknown); first > 50 || second != 10 {
+	first := fill("one", 100, start, unknown)
+	second := fill("two", 10, start, unknown)
+	if first > 50 || second != 10 {
 		t.Errorf("two organizations got %d and %d of 100 places", first, second)
 	}
 }

@@ -190,7 +190,8 @@ type Distribution struct {
 
 // BelowMirror returns the setting for kernel or initrd. A path is below the setting mirror, if there is one.
 func (d *Distribution) BelowMirror(key string) string {
-	place, mirror := Text(d.Settings, key), Text(d.Settings, model.FlavorMirror)
+	place := Text(d.Settings, key)
+	mirror := Text(d.Settings, model.FlavorMirror)
 	if scheme, _, ok := strings.Cut(place, "://"); place == "" || mirror == "" || ok && scheme != "" && !strings.Contains(scheme, "/") {
 		return place
 	}

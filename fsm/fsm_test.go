@@ -187,7 +187,8 @@ func TestCommitOfEarlierTermIsFenced(t *testing.T) {
 	duty := func(id string) *state.Commit {
 		return m.attempt(t, state.TxOptions{Term: 4}, func(tx *state.Tx) error { return state.Put(tx, &thing{ID: id}) })
 	}
-	in, late := duty("in"), duty("late")
+	in := duty("in")
+	late := duty("late")
 	if got := m.commit(t, in)[0].Outcome; got != state.Applied {
 		t.Errorf("a duty in its term: %s", got)
 	}
@@ -223,7 +224,8 @@ func TestUndecodableEntriesStopTheNode(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := newMachine(t, state.Options{})
-			good, after := m.putCommit(t, &thing{ID: "1"}), m.putCommit(t, &thing{ID: "3"})
+			good := m.putCommit(t, &thing{ID: "1"})
+			after := m.putCommit(t, &thing{ID: "3"})
 			logs := []*raft.Log{m.log(entryOf(good))}
 			bad := m.log(&fsm.Entry{Kind: fsm.KindCommit})
 			bad.Data = data(m)
@@ -333,11 +335,15 @@ func TestSnapshotRoundTrip(t *testing.T) {
 	// Both must also forget the same changes.
 	for i := range 60 {
 		c := m.putCommit(t, &thing{ID: fmt.Sprint(i), Group: "later"})
-		if a, b := m.commit(t, c)[0], n.commit(t, c)[0]; a != b {
+		a := m.commit(t, c)[0]
+		b := n.commit(t, c)[0]
+		if a != b {
 			t.Fatalf("commit %d: %+v and %+v", i, a, b)
 		}
 	}
-	if a, b := statetest.Digest(t, m.st), statetest.Digest(t, n.st); a != b {
+	a := statetest.Digest(t, m.st)
+	b := statetest.Digest(t, n.st)
+	if a != b {
 		t.Errorf("the states differ later: %s and %s", a, b)
 	}
 }

@@ -48,9 +48,13 @@ func (m *member) run(t *testing.T) {
 	_, m.trans = raft.NewInmemTransport(raft.ServerAddress(m.id))
 	c := raft.DefaultConfig()
 	c.LocalID = m.id
-	c.HeartbeatTimeout, c.ElectionTimeout, c.LeaderLeaseTimeout = time.Second, time.Second, time.Second
+	c.HeartbeatTimeout = time.Second
+	c.ElectionTimeout = time.Second
+	c.LeaderLeaseTimeout = time.Second
 	c.CommitTimeout = 2 * time.Millisecond
-	c.BatchApplyCh, c.TrailingLogs, c.SnapshotThreshold = true, 1, 1<<30
+	c.BatchApplyCh = true
+	c.TrailingLogs = 1
+	c.SnapshotThreshold = 1 << 30
 	c.Logger = hclog.NewNullLogger()
 	m.st = st
 	if m.raft, err = raft.NewRaft(c, f, m.logs, m.logs, m.snaps, m.trans); err != nil {
@@ -117,7 +121,9 @@ func count(t *testing.T, leader *member, round, n int) {
 func checkSame(t *testing.T, members []*member, leader *member) {
 	t.Helper()
 	for _, m := range members {
-		if got, want := statetest.Digest(t, m.st), statetest.Digest(t, leader.st); got != want {
+		got := statetest.Digest(t, m.st)
+		want := statetest.Digest(t, leader.st)
+		if got != want {
 			t.Errorf("%s has %s, the leader %s", m.id, got, want)
 		}
 		if x, _ := state.Get[thing](m.st.View(), "counter"); x == nil || x.N != 8*20 {
@@ -199,7 +205,8 @@ func TestThreeNodesAgree(t *testing.T) {
 // log is applied only after an election.
 func restartAll(t *testing.T, members []*member, leader *member, connect func(*member)) {
 	t.Helper()
-	want, at := statetest.Digest(t, leader.st), leader.st.AppliedIndex()
+	want := statetest.Digest(t, leader.st)
+	at := leader.st.AppliedIndex()
 	for _, m := range members {
 		m.stop(t)
 	}

@@ -73,9 +73,11 @@ func fieldTables(path string, schema *ordered.Object) string {
 		return ""
 	}
 	required, _ := schema.Get("required").([]any)
-	table, below := "\n### `"+path+"`\n\n| field | type | default | meaning |\n|---|---|---|---|\n", ""
+	table := "\n### `" + path + "`\n\n| field | type | default | meaning |\n|---|---|---|---|\n"
+	below := ""
 	for _, name := range fields.Keys() {
-		field, value := fields.Get(name).(*ordered.Object), ""
+		field := fields.Get(name).(*ordered.Object)
+		value := ""
 		if field.Has("default") {
 			value = code(model.ToJSON(field.Get("default")))
 		} else if slices.Contains(required, any(name)) {

@@ -79,19 +79,23 @@ func Start(t testing.TB, adjust ...func(*hub.Config)) *Orchestrator {
 	if err != nil {
 		t.Fatal(err)
 	}
-	outer, inner := net.JoinHostPort("127.0.0.1", strconv.Itoa(ports[0])), net.JoinHostPort("127.0.0.1", strconv.Itoa(ports[1]))
+	outer := net.JoinHostPort("127.0.0.1", strconv.Itoa(ports[0]))
+	inner := net.JoinHostPort("127.0.0.1", strconv.Itoa(ports[1]))
 	o.startHub = func() {
 		h := hub.New(cfg)
 		o.mu.Lock()
 		o.hub = h
 		o.mu.Unlock()
-		out, in := listen(t, outer), listen(t, inner)
-		outer, inner = out.Addr().String(), in.Addr().String()
+		out := listen(t, outer)
+		in := listen(t, inner)
+		outer = out.Addr().String()
+		inner = in.Addr().String()
 		wg.Go(func() { _ = h.Serve(ctx, out, &tls.Config{Certificates: []tls.Certificate{chain}}) })
 		wg.Go(func() { _ = h.ServeTrusted(ctx, in) })
 	}
 	o.startHub()
-	o.URL, o.trusted = "amqps://"+outer, inner
+	o.URL = "amqps://" + outer
+	o.trusted = inner
 	conn, err := bus.New(bus.Config{URLs: []string{"amqp://orchestrator:x@" + o.trusted}, MinBackoff: 10 * time.Millisecond, MaxBackoff: 100 * time.Millisecond})
 	if err != nil {
 		t.Fatal(err)
@@ -249,7 +253,8 @@ func (o *Orchestrator) onEnroll(ctx context.Context, s *bus.Session, d bus.Deliv
 		refuse = "this agent was deleted"
 	}
 	if refuse == "" {
-		o.agents[e.Agent], o.names[e.Agent] = keys, e.Name
+		o.agents[e.Agent] = keys
+		o.names[e.Agent] = e.Name
 	}
 	o.mu.Unlock()
 	var answer []byte
@@ -297,7 +302,8 @@ func (o *Orchestrator) onMessage(ctx context.Context, s *bus.Session, d bus.Deli
 			return err
 		}
 		o.addResult(r)
-		if sequence = r.Sequence; sequence == 0 {
+		sequence = r.Sequence
+		if sequence == 0 {
 			return nil
 		}
 	case bus.TopicFact: // documents have no receipts
@@ -346,7 +352,8 @@ func (o *Orchestrator) addResult(r wire.Result) {
 
 func (o *Orchestrator) publish(ctx context.Context, agent string, kind wire.Kind, body any) error {
 	o.mu.Lock()
-	s, keys := o.session, o.agents[agent]
+	s := o.session
+	keys := o.agents[agent]
 	o.mu.Unlock()
 	data, err := keys.Seal(kind, body)
 	if err != nil {

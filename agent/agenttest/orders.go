@@ -74,11 +74,13 @@ func (o *Orchestrator) AddContent(data []byte) string {
 func (o *Orchestrator) answerFetch(f wire.Fetch) wire.Contents {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	out, room := wire.Contents{Agent: f.Agent, Order: f.Order}, wire.MaxContents
+	out := wire.Contents{Agent: f.Agent, Order: f.Order}
+	room := wire.MaxContents
 	for _, m := range f.Missing {
 		data := o.contents[m.Digest]
 		part := data[min(m.Offset, int64(len(data))):]
-		if part = part[:min(len(part), room)]; len(part) == 0 && len(data) > 0 {
+		part = part[:min(len(part), room)]
+		if len(part) == 0 && len(data) > 0 {
 			break
 		}
 		room -= len(part)
@@ -137,7 +139,8 @@ func (o *Orchestrator) Presence() []wire.Presence {
 // certificates creates a CA and the hub's certificate, whose chain includes the CA.
 func certificates(t testing.TB) (chain tls.Certificate, ca []byte) {
 	t.Helper()
-	caKey, leafKey := newKey(t), newKey(t)
+	caKey := newKey(t)
+	leafKey := newKey(t)
 	root := &x509.Certificate{
 		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "test CA"}, IsCA: true, BasicConstraintsValid: true,
 		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(24 * time.Hour), KeyUsage: x509.KeyUsageCertSign,

@@ -77,7 +77,8 @@ func yesterday() time.Time { return time.Now().UTC().Truncate(24 * time.Hour).Ad
 func TestCauseIsRelevantAndInTime(t *testing.T) {
 	moment := yesterday()
 	for _, s := range samples() {
-		f, d := s.finder(t, moment), Drift{Collection: s.collection, ID: s.id, Since: moment.Add(-time.Hour)}
+		f := s.finder(t, moment)
+		d := Drift{Collection: s.collection, ID: s.id, Since: moment.Add(-time.Hour)}
 		if got := f.Find(t.Context(), d); got != s.want {
 			t.Errorf("%s: %q, want %q", s.file, got, s.want)
 		}

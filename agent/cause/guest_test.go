@@ -29,7 +29,8 @@ apt-get -q update
 
 func TestCausesOnRealMachine(t *testing.T) {
 	if !guest.Inside() {
-		g, repo := guest.Boot(t, guest.Options{}), guest.NewRepo(t)
+		g := guest.Boot(t, guest.Options{})
+		repo := guest.NewRepo(t)
 		repo.Add(t, guest.Deb{Name: "tool", Version: "1", Files: map[string]string{"/usr/bin/hammer": ""}}, guest.Deb{Name: "own", Version: "1"})
 		repo.Use(t, g)
 		g.MustRun(t, "sh", "-ec", prepare)
@@ -72,7 +73,8 @@ func TestCausesOnRealMachine(t *testing.T) {
 		for deadline := time.Now().Add(time.Minute); got != c.want && time.Now().Before(deadline); { // journald may lag
 			got = New(m, time.Minute).Find(t.Context(), d)
 		}
-		if t.Logf("%s: %s", c.name, got); got != c.want {
+		t.Logf("%s: %s", c.name, got)
+		if got != c.want {
 			t.Errorf("%s: want %q", c.name, c.want)
 		}
 	}

@@ -80,7 +80,8 @@ var (
 // addEntries adds the messages that only root can have sent. sudo logs its command with the ids of the user, so that line counts only
 // if the same process then opens a session with an id of root, and if it names no other user.
 func (l *logs) addEntries(entries []entry, users []sys.User) {
-	commands, stopping := map[int]string{}, map[string]bool{}
+	commands := map[int]string{}
+	stopping := map[string]bool{}
 	for _, e := range entries {
 		switch {
 		case e.Comm != "" && e.Comm != e.Program && e.PID != 1, isOwnUnit(e.Sender):

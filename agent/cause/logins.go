@@ -76,7 +76,9 @@ func parseWtmp(data []byte) (logins []session) {
 		if runtime.GOARCH == "arm64" {
 			t = time.Unix(number(344), number(352)*1000)
 		}
-		tty, user, origin := unix.ByteSliceToString(data[8:40]), unix.ByteSliceToString(data[44:76]), unix.ByteSliceToString(data[76:332])
+		tty := unix.ByteSliceToString(data[8:40])
+		user := unix.ByteSliceToString(data[44:76])
+		origin := unix.ByteSliceToString(data[76:332])
 		kind := binary.NativeEndian.Uint16(data)
 		end(logins, t, func(s session) bool {
 			return kind == utmpBoot || s.tty == tty && (kind == utmpLogin || kind == utmpLogout)
@@ -108,7 +110,8 @@ func (l *logs) addAuthLog(text string, now time.Time) {
 		}
 		s, ok := parseSudo(m[3], 0, t)
 		if login, found := l.loginOf(s); ok && found {
-			s.pid, s.unverified = login.pid, true
+			s.pid = login.pid
+			s.unverified = true
 			l.sessions = append(l.sessions, s)
 		}
 	}

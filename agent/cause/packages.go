@@ -77,15 +77,18 @@ const (
 )
 
 func (l packageLog) parse(text string, now time.Time) (changes []change) {
-	commandLine, changeLine := regexp.MustCompile(l.command), regexp.MustCompile(l.change)
+	commandLine := regexp.MustCompile(l.command)
+	changeLine := regexp.MustCompile(l.change)
 	if l.tool == "apk" {
 		now = now.UTC()
 	}
 	var previous time.Time
-	command, latest := l.tool, map[string]int{}
+	command := l.tool
+	latest := map[string]int{}
 	for line := range strings.SplitSeq(text, "\n") {
 		if m := match(commandLine, line); m != nil {
-			if previous = parseTime(m["time"], now); m["command"] != "" {
+			previous = parseTime(m["time"], now)
+			if m["command"] != "" {
 				command = m["command"]
 			}
 			continue
@@ -97,8 +100,10 @@ func (l packageLog) parse(text string, now time.Time) (changes []change) {
 		p := period{previous, previous.Add(apkDuration)}
 		if m["time"] != "" { // some tools log a package after its change
 			t := parseTime(m["time"], now)
-			if p.to = t.Add(time.Second); t.Sub(previous) > maxStep {
-				p.from, command = t, l.tool
+			p.to = t.Add(time.Second)
+			if t.Sub(previous) > maxStep {
+				p.from = t
+				command = l.tool
 			}
 			previous = t
 		}
@@ -115,12 +120,14 @@ func (l packageLog) parse(text string, now time.Time) (changes []change) {
 // addAptHistory adds the command and the user to the changes that dpkg made for apt.
 func addAptHistory(changes []change, history string, now time.Time) {
 	for paragraph := range strings.SplitSeq(history, "\n\n") {
-		fields, verbs := map[string]string{}, map[string]string{}
+		fields := map[string]string{}
+		verbs := map[string]string{}
 		for line := range strings.SplitSeq(paragraph, "\n") {
 			key, value, _ := strings.Cut(line, ": ")
 			fields[key] = value
 			for item := range strings.SplitSeq(value, "), ") {
-				if name, _, _ := strings.Cut(item, ":"); pastTense(key) != "" {
+				name, _, _ := strings.Cut(item, ":")
+				if pastTense(key) != "" {
 					verbs[name] = pastTense(key)
 				}
 			}

@@ -44,7 +44,8 @@ func (f *Finder) newSearch(d Drift) *search {
 	}
 	// The time of a directory also changes with its entries.
 	if info, err := f.machine.Lstat(s.path); err == nil && !info.Type.IsDir() && s.window.overlaps(period{info.Changed, info.Changed.Add(tick)}) {
-		s.moment, s.window = info.Changed, period{info.Changed, info.Changed.Add(tick)}
+		s.moment = info.Changed
+		s.window = period{info.Changed, info.Changed.Add(tick)}
 		s.owner = f.machine.UserName(int(info.UID))
 	}
 	return s
@@ -134,7 +135,8 @@ func (s *search) byTransaction() string {
 		if !c.overlaps(s.window) {
 			continue
 		}
-		if searched++; !slices.Contains(s.names, c.name) && (searched > maxPackages || !s.belongsTo(c.name)) {
+		searched++
+		if !slices.Contains(s.names, c.name) && (searched > maxPackages || !s.belongsTo(c.name)) {
 			continue
 		}
 		if s.isOwn(c) {
@@ -251,7 +253,8 @@ func (s *search) describe(command session) string {
 	if command.sudo {
 		text = "`sudo " + text[1:]
 	}
-	if text += " by " + s.whoRan(command); command.unverified {
+	text += " by " + s.whoRan(command)
+	if command.unverified {
 		text = "unverified, from syslog: " + text // first, since long strings are cut
 	}
 	return text
@@ -270,7 +273,8 @@ func (s *search) bySession() string {
 		if user != "" && user != session.user {
 			return ""
 		}
-		switch user = session.user; {
+		user = session.user
+		switch {
 		case session.command != "":
 			command = s.describe(session) + " ran at that time"
 		case login == "" || login == session.who():

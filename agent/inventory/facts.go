@@ -24,8 +24,10 @@ func (l Linux) Facts() map[string]any {
 	if len(release) == 0 {
 		release = osrelease.Read("")
 	}
-	cpus, memory := readText("/proc/cpuinfo"), readText("/proc/meminfo")
-	vendor, product := readText("/sys/class/dmi/id/sys_vendor"), readText("/sys/class/dmi/id/product_name")
+	cpus := readText("/proc/cpuinfo")
+	memory := readText("/proc/meminfo")
+	vendor := readText("/sys/class/dmi/id/sys_vendor")
+	product := readText("/sys/class/dmi/id/product_name")
 	zone, _ := os.Readlink("/etc/localtime")
 	_, zone, _ = strings.Cut(zone, "zoneinfo/")
 	facts := map[string]any{
@@ -113,7 +115,8 @@ func virtualization(hardware, cpuFlags string) string {
 // addNetworkFacts adds the interfaces that have an address beyond their link, which leaves out those of containers and guests.
 func addNetworkFacts(facts map[string]any) {
 	interfaces, _ := net.Interfaces() // optional
-	primary, added := defaultInterface(), 0
+	primary := defaultInterface()
+	added := 0
 	for _, i := range interfaces {
 		if i.Flags&net.FlagUp == 0 || i.Flags&net.FlagLoopback != 0 || added >= maxInterfaces && i.Name != primary {
 			continue
@@ -132,9 +135,13 @@ func addNetworkFacts(facts map[string]any) {
 		if v4 == "" && v6 == "" {
 			continue
 		}
-		facts["ip."+i.Name], facts["ip6."+i.Name], facts["mac."+i.Name] = v4, v6, i.HardwareAddr.String()
-		if added++; added == 1 || i.Name == primary {
-			facts["address"], facts["mac"] = cmp.Or(v4, v6), i.HardwareAddr.String()
+		facts["ip."+i.Name] = v4
+		facts["ip6."+i.Name] = v6
+		facts["mac."+i.Name] = i.HardwareAddr.String()
+		added++
+		if added == 1 || i.Name == primary {
+			facts["address"] = cmp.Or(v4, v6)
+			facts["mac"] = i.HardwareAddr.String()
 		}
 	}
 }

@@ -91,7 +91,8 @@ func parseYAML(output string) (any, error) {
 type yamlConverter struct{ bytesLeft int }
 
 func (c *yamlConverter) convert(n *yaml.Node, depth int) any {
-	if c.bytesLeft -= len(n.Value) + 4; c.bytesLeft < 0 || depth > maxDepth {
+	c.bytesLeft -= len(n.Value) + 4
+	if c.bytesLeft < 0 || depth > maxDepth {
 		c.bytesLeft = -1
 		return nil
 	}
@@ -107,7 +108,8 @@ func (c *yamlConverter) convert(n *yaml.Node, depth int) any {
 	case yaml.MappingNode:
 		object := map[string]any{}
 		for i := 0; i+1 < len(n.Content); i += 2 {
-			key, value := n.Content[i], c.convert(n.Content[i+1], depth+1)
+			key := n.Content[i]
+			value := c.convert(n.Content[i+1], depth+1)
 			if key.Tag == "!!merge" {
 				mergeInto(object, value)
 			} else {
@@ -170,7 +172,8 @@ func parsePython(output string) (any, error) {
 			if err != nil {
 				return nil, errors.New("a string is not closed or has an unknown escape")
 			}
-			text, rest = append(text, r), tail
+			text = append(text, r)
+			rest = tail
 		}
 		flow.WriteString(strconv.Quote(string(text)))
 		rest = rest[1:]

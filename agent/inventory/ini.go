@@ -55,7 +55,8 @@ func parseINI(text string) ([]*section, error) {
 				byName[name] = &section{name: name, line: i + 1, options: map[string]option{}}
 				sections = append(sections, byName[name])
 			}
-			current, key = byName[name], ""
+			current = byName[name]
+			key = ""
 		case current == nil:
 			return nil, errorAt(i+1, "begin the file with a section, like [facter]")
 		default:
@@ -136,7 +137,8 @@ func splitWords(line string) ([]string, error) {
 		case quote != 0 || c != ' ' && c != '\t' && c != '\n':
 			word = append(word, c)
 		case word != nil:
-			words, word = append(words, string(word)), nil
+			words = append(words, string(word))
+			word = nil
 		}
 	}
 	if word != nil {

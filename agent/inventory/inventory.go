@@ -155,7 +155,8 @@ func (v *Inventory) answer(ctx context.Context, c wire.Collect) wire.Document {
 	d, ok := v.keptFor(c.Run)
 	if !ok {
 		d = v.collect(ctx, c.Command, c.Run != "")
-		if d.Run = c.Run; d.Run != "" {
+		d.Run = c.Run
+		if d.Run != "" {
 			v.log.Debug("answered an inventory command", "command", d.Command, "run", d.Run, "refused", d.Refused, "status", d.ExitStatus)
 			v.mu.Lock()
 			v.kept = append(v.kept, keptAnswer{d, time.Now()})
@@ -186,7 +187,8 @@ func (v *Inventory) watch(ctx context.Context) {
 	announce := func(command string) (ok bool) {
 		d := v.Collect(ctx, command)
 		if outcome := d.Digest + d.Error; announced[command] != outcome {
-			announced[command], d.Value = outcome, nil
+			announced[command] = outcome
+			d.Value = nil
 			v.send(ctx, d)
 		}
 		return d.Error == ""
@@ -194,18 +196,22 @@ func (v *Inventory) watch(ctx context.Context) {
 	ticker := time.NewTicker(pollInterval)
 	defer ticker.Stop()
 	var factsRead time.Time
-	stamp, factsStamp, packagesRead := "", 0, false
+	stamp := ""
+	factsStamp := 0
+	packagesRead := false
 	for {
 		due := time.Since(factsRead) >= factsInterval
 		if m, ok := v.machine.(FactsStamper); ok && m.FactsStamp() != factsStamp {
-			factsStamp, due = m.FactsStamp(), true
+			factsStamp = m.FactsStamp()
+			due = true
 		}
 		if due {
 			factsRead = time.Now()
 			announce(wire.CommandFacts)
 		}
 		if now := v.machine.PackagesStamp(); now != stamp || due && !packagesRead {
-			stamp, packagesRead = now, announce(wire.CommandPackages)
+			packagesRead = announce(wire.CommandPackages)
+			stamp = now
 		}
 		announce(wire.CommandCommands)
 		v.mu.Lock()
@@ -227,7 +233,8 @@ func (v *Inventory) Collect(ctx context.Context, command string) wire.Document {
 
 // collect is like Collect. Only if a user has requested the command updates, that fetches the package index.
 func (v *Inventory) collect(ctx context.Context, command string, requested bool) wire.Document {
-	d, began := wire.Document{Command: command, Format: "json"}, time.Now()
+	d := wire.Document{Command: command, Format: "json"}
+	began := time.Now()
 	var value any
 	var err error
 	switch command {
@@ -242,7 +249,8 @@ func (v *Inventory) collect(ctx context.Context, command string, requested bool)
 	default:
 		return v.collectPlugin(ctx, command)
 	}
-	if d.Duration = time.Since(began); err == nil {
+	d.Duration = time.Since(began)
+	if err == nil {
 		err = setValue(&d, value)
 	}
 	if err != nil {
@@ -280,7 +288,9 @@ func (v *Inventory) collectPlugin(ctx context.Context, name string) wire.Documen
 	r, err := v.machine.Execute(ctx, p.argv)
 	d := wire.Document{Command: p.Name, Format: p.Format, Duration: time.Since(began), ExitStatus: r.ExitCode}
 	if err != nil {
-		d.Error, d.ExitStatus = err.Error(), cmp.Or(r.ExitCode, 127) // as a shell says for a program that it cannot start
+		// As a shell says for a program that it cannot start.
+		d.Error = err.Error()
+		d.ExitStatus = cmp.Or(r.ExitCode, 127)
 		return d
 	}
 	if r.ExitCode != 0 {
@@ -309,6 +319,7 @@ func setValue(d *wire.Document, value any) error {
 		return errTooLarge
 	}
 	sum := sha256.Sum256(encoded)
-	d.Value, d.Digest = encoded, hex.EncodeToString(sum[:])
+	d.Value = encoded
+	d.Digest = hex.EncodeToString(sum[:])
 	return nil
 }

@@ -161,7 +161,8 @@ func TestFactsAreDocumented(t *testing.T) {
 		t.Errorf("facts %v", facts)
 	}
 	for name := range facts {
-		if name, _, _ = strings.Cut(name, "."); !strings.Contains(string(page), "`"+name) {
+		name, _, _ = strings.Cut(name, ".")
+		if !strings.Contains(string(page), "`"+name) {
 			t.Errorf("the fact %s is not documented", name)
 		}
 	}

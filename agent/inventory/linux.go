@@ -127,7 +127,9 @@ func (l Linux) addRPMs(ctx context.Context, all packageList) error {
 func (p packageList) addStanzas(r io.Reader, nameKey, versionKey string) error {
 	lines := bufio.NewScanner(io.MultiReader(r, strings.NewReader("\n\n")))
 	lines.Buffer(nil, 1<<20)
-	name, version, removed := "", "", false
+	name := ""
+	version := ""
+	removed := false
 	for lines.Scan() {
 		key, value, _ := strings.Cut(lines.Text(), ":")
 		switch key {
@@ -141,7 +143,9 @@ func (p packageList) addStanzas(r io.Reader, nameKey, versionKey string) error {
 			if !removed {
 				p.add(name, version)
 			}
-			name, version, removed = "", "", false
+			name = ""
+			version = ""
+			removed = false
 		}
 	}
 	return lines.Err()

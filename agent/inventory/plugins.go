@@ -103,7 +103,8 @@ func (c *Commands) loadFile(dir fs.FS, file string, allowed func(name string) bo
 	}
 	for _, s := range sections {
 		p, err := parsePlugin(s)
-		p.File, p.Allowed = file, allowed(p.Name)
+		p.Allowed = allowed(p.Name)
+		p.File = file
 		same := slices.IndexFunc(c.Commands, func(other Plugin) bool { return other.Name == p.Name })
 		switch {
 		case err != nil:
@@ -152,7 +153,8 @@ func parsePlugin(s *section) (p Plugin, err error) {
 		}
 		*o.into = value
 	}
-	p.Description, p.Alias = fmt.Sprintf("%.200s", p.Description), fmt.Sprintf("%.64s", p.Alias)
+	p.Description = fmt.Sprintf("%.200s", p.Description)
+	p.Alias = fmt.Sprintf("%.64s", p.Alias)
 	if !validName(p.Name) {
 		return p, errorAt(s.options["name"].line, "a name has up to 64 letters, digits, dots, dashes and underscores, and begins with a letter or digit")
 	}

@@ -31,7 +31,8 @@ func (v *Inventory) watchUpdates(ctx context.Context) {
 	defer ticker.Stop()
 	for announced := ""; ; {
 		if d := v.collect(ctx, wire.CommandUpdates, false); d.Digest+d.Error != announced {
-			announced, d.Value = d.Digest+d.Error, nil
+			announced = d.Digest + d.Error
+			d.Value = nil
 			v.send(ctx, d)
 		}
 		select {

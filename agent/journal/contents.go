@@ -171,7 +171,8 @@ func (c *contents) applyState(r record) error {
 	for k, v := range s.RestartsDue {
 		c.restartsDue[k] = v
 	}
-	c.sequence, c.logins = max(c.sequence, s.Sequence), max(c.logins, s.Logins)
+	c.sequence = max(c.sequence, s.Sequence)
+	c.logins = max(c.logins, s.Logins)
 	c.advanceSeen(s.Seen)
 	c.history.apply(s)
 	return nil
@@ -241,7 +242,9 @@ func (c *contents) applyResult(r record) error {
 	}
 	o.result = r.Result
 	c.history.finished(o)
-	o.body, o.begun, o.ended = nil, nil, nil
+	o.body = nil
+	o.begun = nil
+	o.ended = nil
 	c.sequence = max(c.sequence, r.Result.Sequence)
 	if !r.Confirmed {
 		c.outstanding[r.Result.Sequence] = Message{Result: r.Result}

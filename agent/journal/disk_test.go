@@ -114,7 +114,8 @@ func TestRecordsSurviveFailureOfAnyDiskCall(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			disk.failAt, disk.forever = at, forever
+			disk.failAt = at
+			disk.forever = forever
 			accepted, failed := work(j)
 			_ = j.Close()
 			j, err = Open(dir, Options{})
@@ -155,7 +156,8 @@ func TestAcceptSucceedsWhenDiskHasSpaceAgain(t *testing.T) {
 	}
 	check(t, j.Accept(makeOrder(1, 1), seenAt(makeOrder(1, 1))))
 	check(t, j.Close())
-	if j = open(t, dir, Options{}); !j.Known("order-1") {
+	j = open(t, dir, Options{})
+	if !j.Known("order-1") {
 		t.Error("the order is gone")
 	}
 }

@@ -39,9 +39,12 @@ func (m *history) apply(s *state) {
 	if s.ID != "" {
 		m.id = s.ID
 	}
-	m.floor, m.highest = max(m.floor, s.Floor), max(m.highest, s.Highest)
+	m.floor = max(m.floor, s.Floor)
+	m.highest = max(m.highest, s.Highest)
 	if s.Before != "" || len(s.Done) > 0 {
-		m.before, m.done, m.ends = s.Before, nil, nil
+		m.before = s.Before
+		m.done = nil
+		m.ends = nil
 		for _, h := range s.Done {
 			m.add(h)
 		}
@@ -57,8 +60,10 @@ func (m *history) finished(o *order) {
 
 func (m *history) add(h wire.HeldOrder) {
 	if len(m.done) >= maxHistory {
-		m.before, m.floor = m.ends[0], max(m.floor, m.done[0].Sequence)
-		m.done, m.ends = slices.Delete(m.done, 0, 1), slices.Delete(m.ends, 0, 1)
+		m.before = m.ends[0]
+		m.floor = max(m.floor, m.done[0].Sequence)
+		m.done = slices.Delete(m.done, 0, 1)
+		m.ends = slices.Delete(m.ends, 0, 1)
 	}
 	m.done = append(m.done, h)
 	m.ends = append(m.ends, wire.ChainDigest(m.digest(), h))
@@ -74,9 +79,13 @@ func (m *history) digest() string {
 
 // historyEntry returns the order with the outcomes of its steps so far. The order's body must not be nil.
 func (o *order) historyEntry() wire.HeldOrder {
-	h, ended := o.entry, o.steps()
+	h := o.entry
+	ended := o.steps()
 	if o.result != nil {
-		h.Done, h.Expires, h.Steps, ended = true, time.Time{}, o.result.Outcomes, o.result.StepResults()
+		h.Done = true
+		h.Expires = time.Time{}
+		h.Steps = o.result.Outcomes
+		ended = o.result.StepResults()
 	} else {
 		steps := bytes.Repeat([]byte{byte(wire.OutcomePending)}, o.body.Steps())
 		for _, r := range ended {

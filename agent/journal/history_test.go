@@ -70,7 +70,8 @@ func TestSyncStateSurvivesCompaction(t *testing.T) {
 func equalSyncStates(a, b wire.SyncState) bool {
 	for _, s := range []*wire.SyncState{&a, &b} {
 		for i := range s.Orders {
-			s.Orders[i].Issued, s.Orders[i].Expires = s.Orders[i].Issued.Round(0).UTC(), s.Orders[i].Expires.Round(0).UTC()
+			s.Orders[i].Issued = s.Orders[i].Issued.Round(0).UTC()
+			s.Orders[i].Expires = s.Orders[i].Expires.Round(0).UTC()
 		}
 	}
 	return reflect.DeepEqual(a, b)
@@ -131,7 +132,8 @@ func TestResyncResetsReportedAlerts(t *testing.T) {
 		t.Helper()
 		return must[wire.Alert](t)(j.Alert(wire.Alert{Collection: "files", Resource: resource}, "d"))
 	}
-	confirmed, waiting := alert("/a"), alert("/b")
+	confirmed := alert("/a")
+	waiting := alert("/b")
 	check(t, j.Receipt([]uint64{confirmed.Sequence}))
 	if got := j.SyncState(0).AlertsReset; got != 0 {
 		t.Errorf("before the resync, alerts are reset up to %d", got)

@@ -176,7 +176,8 @@ func (j *Journal) compact() error {
 		}
 		out = append(out, line...)
 	}
-	path, next := filepath.Join(j.dir, FileName), filepath.Join(j.dir, FileName+".new")
+	path := filepath.Join(j.dir, FileName)
+	next := filepath.Join(j.dir, FileName+".new")
 	f, err := j.disk.Create(next)
 	if err != nil {
 		return fmt.Errorf("create the new journal: %w", err)
@@ -195,7 +196,8 @@ func (j *Journal) compact() error {
 	}
 	// The rename has taken effect, even if the sync of the directory fails.
 	_ = j.file.Close()
-	j.file, j.size = f, int64(len(out))
+	j.file = f
+	j.size = int64(len(out))
 	j.compactAt = max(j.compactAt, 2*j.size)
 	if err := j.disk.SyncDir(j.dir); err != nil {
 		j.broken = fmt.Errorf("%w: sync the journal's directory: %w", ErrBroken, err)

@@ -110,7 +110,8 @@ func decode(line []byte) (record, error) {
 // interrupted append leaves a line without its newline or, after a power failure, zero bytes. Any other
 // unreadable record is damage, since the agent acted on it.
 func replay(data []byte, st *contents) (int, error) {
-	good, line := 0, 0
+	good := 0
+	line := 0
 	for good < len(data) {
 		line++
 		end := bytes.IndexByte(data[good:], '\n')

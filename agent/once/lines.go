@@ -51,9 +51,11 @@ func (l *lines) Write(p []byte) (int, error) {
 	} else if l.omitted == 0 {
 		l.pending = append(l.pending, p[:room]...)
 		whole := bytes.LastIndexByte(l.pending, '\n') + 1
-		l.pending, l.omitted = l.pending[:whole], len(l.pending)-whole-room
+		l.omitted = len(l.pending) - whole - room
+		l.pending = l.pending[:whole]
 	}
-	l.omitted, l.midLine = l.omitted+len(p), p[len(p)-1] != '\n'
+	l.omitted = l.omitted + len(p)
+	l.midLine = p[len(p)-1] != '\n'
 	return n, nil
 }
 
@@ -68,7 +70,9 @@ func (l *lines) flush() {
 	switch {
 	case l.closed:
 	case text == "" || l.send(text):
-		l.pending, l.omitted, l.timer = l.pending[:copy(l.pending, l.pending[whole:])], 0, nil
+		l.pending = l.pending[:copy(l.pending, l.pending[whole:])]
+		l.omitted = 0
+		l.timer = nil
 	default:
 		l.timer.Reset(linesEvery)
 	}

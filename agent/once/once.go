@@ -122,7 +122,8 @@ func (r *Runner) Offer(e wire.Execution) {
 		return
 	}
 	t := &task{Execution: e, token: rand.Text(), grants: make(chan wire.Grant, 1)}
-	if t.killed, t.kill = context.WithCancel(context.Background()); e.Kill {
+	t.killed, t.kill = context.WithCancel(context.Background())
+	if e.Kill {
 		t.kill()
 	}
 	select {
@@ -155,7 +156,8 @@ func (r *Runner) Grant(g wire.Grant) {
 func (r *Runner) Run(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	slots, clean := make(chan struct{}, atOnce), time.NewTicker(time.Hour)
+	slots := make(chan struct{}, atOnce)
+	clean := time.NewTicker(time.Hour)
 	defer clean.Stop()
 	for {
 		select {
@@ -226,7 +228,8 @@ func (r *Runner) execute(agent context.Context, t *task, content []byte) wire.Ex
 	out := r.o.Executors[t.Kind].Execute(ctx, Work{Payload: t.Payload, Content: content, Live: live})
 	live.close()
 	if cause := context.Cause(ctx); cause != nil && out.Failure != "" && out.ExitStatus == nil {
-		out.Failure, out.Killed = cause.Error(), errors.Is(cause, errKilled)
+		out.Failure = cause.Error()
+		out.Killed = errors.Is(cause, errKilled)
 	}
 	return out
 }

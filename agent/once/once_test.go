@@ -35,7 +35,8 @@ func TestFakeExecutorRunsOnlyWithItsOwnFreshGrant(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		f, offer := &fakeExecutor{}, wire.Execution{ID: "A1", Kind: "fake", Limit: time.Minute}
+		f := &fakeExecutor{}
+		offer := wire.Execution{ID: "A1", Kind: "fake", Limit: time.Minute}
 		r := startFakeRunner(t, dir, f)
 		r.Offer(offer)
 		first := (<-r.Messages()).Body.(wire.Claim)
@@ -46,7 +47,8 @@ func TestFakeExecutorRunsOnlyWithItsOwnFreshGrant(t *testing.T) {
 			last = (<-r.Messages()).Body.(wire.Claim)
 		}
 		r.Grant(wire.Grant{Claim: first})
-		if synctest.Wait(); f.calls.Load() != 0 || last.Token != first.Token {
+		synctest.Wait()
+		if f.calls.Load() != 0 || last.Token != first.Token {
 			t.Fatalf("%d calls without a fresh grant; the claims are %v and %v", f.calls.Load(), first, last)
 		}
 		r.Grant(wire.Grant{Claim: (<-r.Messages()).Body.(wire.Claim)})
@@ -96,7 +98,8 @@ func FuzzLines(f *testing.F) {
 		for _, size := range sizes {
 			n := min(int(size)*int(size), len(all))
 			_, _ = l.Write(all[:n])
-			if all = all[n:]; n == 0 {
+			all = all[n:]
+			if n == 0 {
 				l.flush()
 			}
 		}

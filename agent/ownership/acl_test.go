@@ -26,7 +26,8 @@ func TestLostAccessControlListIsRestored(t *testing.T) {
 		m.write("/a", content)
 		m.must(m.release("/a"))
 		got := make([]byte, len(acl))
-		if _, err := unix.Getxattr(m.root+"/a", name, got); string(got) != acl {
+		_, err := unix.Getxattr(m.root+"/a", name, got)
+		if string(got) != acl {
 			t.Errorf("after %s: got %q, %v", content, got, err)
 		}
 	}

@@ -73,7 +73,9 @@ func (c *Change) inherit(ctx context.Context, step int) bool {
 	for _, alias := range c.aliases(ctx, c.key(step)) {
 		r, known := c.ledger.get(alias)
 		if first, isNew := c.first[alias]; known && !r.Undeclared && (!isNew || first < step) {
-			r.key, r.Order, r.Stated = c.key(step), c.order, stated(r.Stated, c.steps[step].Want)
+			r.key = c.key(step)
+			r.Order = c.order
+			r.Stated = stated(r.Stated, c.steps[step].Want)
 			c.ledger.put(r)
 			return true
 		}

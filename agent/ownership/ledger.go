@@ -72,7 +72,8 @@ func Open(dir string, log *slog.Logger) (*Ledger, error) {
 	l := &Ledger{dir: dir, records: map[key]*record{}, garbage: true}
 	data, err := os.ReadFile(l.path(recordsFile))
 	if errors.Is(err, fs.ErrNotExist) {
-		err, l.missing = nil, true
+		err = nil
+		l.missing = true
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read the original state of resources: %w", err)
@@ -120,7 +121,8 @@ func (l *Ledger) Original(collection, id string) resource.Original {
 func (l *Ledger) put(r record) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.records[r.key], l.pending = &r, append(l.pending, r.key)
+	l.records[r.key] = &r
+	l.pending = append(l.pending, r.key)
 }
 
 func (l *Ledger) delete(k key) {
@@ -128,7 +130,8 @@ func (l *Ledger) delete(k key) {
 	defer l.mu.Unlock()
 	if l.records[k] != nil {
 		delete(l.records, k)
-		l.rewrite, l.garbage = true, true
+		l.rewrite = true
+		l.garbage = true
 	}
 }
 
@@ -161,7 +164,8 @@ func (l *Ledger) Keep(content io.Reader) (string, error) {
 		return "", err
 	}
 	digest := hex.EncodeToString(sum.Sum(nil))
-	l.unsynced, l.garbage = append(l.unsynced, digest), true
+	l.unsynced = append(l.unsynced, digest)
+	l.garbage = true
 	if _, err := l.Copy(digest); err == nil { // a power failure must not damage the copy of another record
 		return digest, nil
 	}
@@ -200,15 +204,18 @@ func (l *Ledger) Sync() error {
 	if len(l.pending) == 0 && !l.rewrite {
 		return nil
 	}
-	l.rewrite, l.missing = l.rewrite || l.missing, false
+	l.rewrite = l.rewrite || l.missing
+	l.missing = false
 	err := errors.Join(os.MkdirAll(l.dir, 0o700), l.syncCopies())
 	if err == nil {
 		err = l.writeRecords()
 	}
-	if l.rewrite = err != nil; err != nil {
+	l.rewrite = err != nil
+	if err != nil {
 		return fmt.Errorf("record the original state of resources: %w", err)
 	}
-	l.pending, l.unsynced = nil, nil
+	l.pending = nil
+	l.unsynced = nil
 	return nil
 }
 
@@ -284,6 +291,7 @@ func (l *Ledger) Collect() error {
 			err = errors.Join(err, os.Remove(l.path(e.Name())))
 		}
 	}
-	l.garbage, l.unsynced = err != nil, nil
+	l.garbage = err != nil
+	l.unsynced = nil
 	return err
 }

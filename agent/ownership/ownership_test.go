@@ -90,7 +90,8 @@ func (m *machine) release(names ...string) error {
 }
 
 func TestOwnStateIsNotTheOriginalAfterCrash(t *testing.T) {
-	m, names := newMachine(t), []string{"/old", "/new", "/later"}
+	m := newMachine(t)
+	names := []string{"/old", "/new", "/later"}
 	m.write("/old", "original")
 	m.begin("1", -1, wire.VerbApply, names...)
 	m.write("/old", "ours")
@@ -145,7 +146,8 @@ func TestHugeFileIsNotTakenOver(t *testing.T) {
 }
 
 func TestApplyingAgainReadsAndWritesNothing(t *testing.T) {
-	m, names := newMachine(t), make([]string, 10_000)
+	m := newMachine(t)
+	names := make([]string, 10_000)
 	for i := range names {
 		names[i] = fmt.Sprint("/", i)
 	}

@@ -120,7 +120,10 @@ func (c *Change) record(ctx context.Context, step int, pkg string) error {
 	if now.Exists && !r.Exists {
 		r.Package = pkg
 	}
-	r.Original, r.Added, r.Order, r.Stated = now, r.Added || !now.Exists, c.order, stated(r.Stated, c.steps[step].Want)
+	r.Original = now
+	r.Added = r.Added || !now.Exists
+	r.Order = c.order
+	r.Stated = stated(r.Stated, c.steps[step].Want)
 	c.ledger.put(r)
 	return nil
 }
@@ -141,7 +144,8 @@ func (c *Change) recordParents(ctx context.Context, dir string) {
 		} else if seen {
 			continue
 		}
-		if c.dirs[r.key] = known && r.Order == c.order; known {
+		c.dirs[r.key] = known && r.Order == c.order
+		if known {
 			continue
 		}
 		var err error
@@ -151,7 +155,10 @@ func (c *Change) recordParents(ctx context.Context, dir string) {
 			}
 			return
 		}
-		r.Added, r.Undeclared, r.Order, c.dirs[r.key] = true, true, c.order, true
+		r.Added = true
+		r.Undeclared = true
+		r.Order = c.order
+		c.dirs[r.key] = true
 		c.ledger.put(r)
 	}
 }
@@ -181,7 +188,8 @@ func (c *Change) Reach(ctx context.Context, step int) error { return c.record(ct
 func (c *Change) RecordAgain(ctx context.Context, step int) {
 	r, known := c.ledger.get(c.key(step))
 	if now, err := c.observe(ctx, r.key, c.steps[step].Want); err == nil && known {
-		r.Original, r.Added = now, !now.Exists
+		r.Original = now
+		r.Added = !now.Exists
 		c.ledger.put(r)
 	}
 }
@@ -215,7 +223,8 @@ func (c *Change) recordAppeared(ctx context.Context, step int, pkg string) {
 	for k, made := range c.dirs {
 		if r, _ := c.ledger.get(k); made && r.Undeclared && !r.Exists {
 			if now, err := c.observe(ctx, k, nil); err == nil && now.Exists {
-				r.Original, r.Package = now, pkg
+				r.Original = now
+				r.Package = pkg
 				c.ledger.put(r)
 			}
 		}
@@ -248,7 +257,8 @@ func (c *Change) End(ctx context.Context, results []wire.StepResult) {
 		case k != c.key(step):
 			c.dirs[k] = true
 		case r.Added && (c.inUse[k] || k.Collection == directories): // a later step may have made the directory again
-			r.Undeclared, r.Stated = true, nil
+			r.Undeclared = true
+			r.Stated = nil
 			c.ledger.put(r)
 			c.dirs[k] = k.Collection == directories
 		default:

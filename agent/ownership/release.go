@@ -20,7 +20,8 @@ func (c *Change) indexReleases() {
 	for i, s := range c.steps {
 		if s.Verb == wire.VerbRelease && s.Action == "" {
 			r, _ := c.ledger.get(c.key(i))
-			if c.releases[r.key] = i; r.Added || s.Purge {
+			c.releases[r.key] = i
+			if r.Added || s.Purge {
 				c.unwanted[s.Collection] = append(c.unwanted[s.Collection], r.ID)
 			}
 		}
@@ -33,7 +34,8 @@ func (c *Change) indexReleases() {
 		for dir := r.Dir; len(dir) > 1; dir = path.Dir(dir) {
 			parent, _ := c.ledger.get(key{directories, dir})
 			if _, taken := c.releases[parent.key]; parent.Undeclared && !taken {
-				c.releases[parent.key], c.parents[i] = i, append(c.parents[i], parent.key)
+				c.releases[parent.key] = i
+				c.parents[i] = append(c.parents[i], parent.key)
 			}
 		}
 	}
@@ -46,18 +48,21 @@ func (c *Change) Release(ctx context.Context, step int) (resource.Plan, error) {
 	if err != nil {
 		return p, err
 	}
-	plans, also := []resource.Plan{p}, p.Also
+	plans := []resource.Plan{p}
+	also := p.Also
 	for _, parent := range c.parents[step] {
 		if !p.Effect.Gone() {
 			c.effects[parent] = resource.Stays
 		} else if up, err := c.plan(ctx, parent, step); err == nil && up.Effect == resource.Removed {
-			plans, also = append(plans, up), append(also, parent.ID+"/")
+			plans = append(plans, up)
+			also = append(also, parent.ID+"/")
 		}
 	}
 	if len(also) > 0 {
 		p.Detail = strings.TrimPrefix(p.Detail+", with "+strings.Join(also, ", "), ", ")
 	}
-	if plans = slices.DeleteFunc(plans, func(p resource.Plan) bool { return p.Do == nil }); len(plans) == 0 {
+	plans = slices.DeleteFunc(plans, func(p resource.Plan) bool { return p.Do == nil })
+	if len(plans) == 0 {
 		return p, nil
 	}
 	p.Do = func(ctx context.Context) error {
@@ -92,7 +97,8 @@ func (c *Change) plan(ctx context.Context, k key, step int) (resource.Plan, erro
 		Applied: c.watched(k.Collection, k.ID),
 	})
 	if err == nil {
-		c.effects[k], c.inUse[k] = p.Effect, p.InUse
+		c.effects[k] = p.Effect
+		c.inUse[k] = p.InUse
 		for _, name := range p.Files {
 			c.effects[keyOf("files", name)] = resource.Removed
 		}

@@ -18,7 +18,9 @@ func (l *Ledger) Snapshot(ctx context.Context, collections resource.Set, collect
 			return false, err
 		}
 	}
-	r.Added, r.Undeclared, r.Stated = !r.Exists, false, stated(r.Stated, want)
+	r.Added = !r.Exists
+	r.Undeclared = false
+	r.Stated = stated(r.Stated, want)
 	l.put(r)
 	c.recordParents(ctx, r.Dir)
 	return r.Exists, nil

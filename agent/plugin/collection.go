@@ -99,7 +99,8 @@ func (d *Description) parseState(answer []byte) (resource.State, error) {
 	if err := d.checkValues(state); err != nil {
 		return nil, fmt.Errorf("%w (answer null for what the schema does not allow)", err)
 	}
-	if state["present"] = present; differs != "" {
+	state["present"] = present
+	if differs != "" {
 		state[collection.Differs] = differs
 	}
 	return state, nil

@@ -167,7 +167,8 @@ func (f *Facts) Update(ctx context.Context) {
 		f.sources[p.Name()] = s
 		version, _ := p.version() // readFacts returns the error
 		if !s.running && (version != s.read || time.Now().After(s.due)) {
-			s.running, s.read = true, version
+			s.running = true
+			s.read = version
 			wg.Go(func() { f.read(ctx, s) })
 		}
 	}
@@ -183,7 +184,8 @@ func (f *Facts) read(ctx context.Context, s *factSource) {
 	defer f.mu.Unlock()
 	failure := ""
 	if err != nil {
-		if failure = err.Error(); failure != s.failure {
+		failure = err.Error()
+		if failure != s.failure {
 			f.log.Warn("a fact plugin failed", "plugin", s.Name(), "details", "muster-agent plugin test "+s.Name())
 		}
 		if s.failure == "" { // what it asks may still be starting
@@ -192,7 +194,9 @@ func (f *Facts) read(ctx context.Context, s *factSource) {
 		facts = resource.State{s.factPrefix() + "error": "failed: see muster-agent plugin test " + s.Name()}
 		maps.Copy(facts, f.values[s.Name()])
 	}
-	s.running, s.due, s.failure = false, time.Now().Add(interval), failure
+	s.running = false
+	s.due = time.Now().Add(interval)
+	s.failure = failure
 	if !maps.Equal(facts, f.values[s.Name()]) {
 		f.values[s.Name()] = facts
 		f.save()
@@ -201,7 +205,8 @@ func (f *Facts) read(ctx context.Context, s *factSource) {
 
 // save notes a change. A torn file does no harm: NewFacts ignores it.
 func (f *Facts) save() {
-	if f.stamp++; f.file == "" {
+	f.stamp++
+	if f.file == "" {
 		return
 	}
 	if err := os.WriteFile(f.file, encode(f.values), 0o600); err != nil {

@@ -96,7 +96,8 @@ func (p *Program) Describe(ctx context.Context) (*Description, error) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.cached, p.described = d, version
+	p.cached = d
+	p.described = version
 	return d, nil
 }
 
@@ -115,7 +116,8 @@ type timeoutError struct{ error }
 
 // call runs the program with a verb, and returns its standard output.
 func (p *Program) call(ctx context.Context, d *Description, verb string, r request) ([]byte, error) {
-	root, seconds := p.Machine.HostPath("/"), d.Limits.ReadSeconds
+	root := p.Machine.HostPath("/")
+	seconds := d.Limits.ReadSeconds
 	if verb == "apply" {
 		seconds = d.Limits.ApplySeconds
 	}

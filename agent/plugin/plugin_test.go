@@ -194,7 +194,8 @@ func TestEventsThatCauseEventsAreThrottled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 6*eventRefill+time.Second)
 		defer cancel()
-		events, passed := make(chan string, 1), 0
+		events := make(chan string, 1)
+		passed := 0
 		events <- "a"
 		throttle(ctx, events, func(id string) {
 			passed++

@@ -19,7 +19,8 @@ type processTree struct {
 // list returns the ids of the descendants. It examines only processes that are new since the last call.
 func (t *processTree) list() (pids []int) {
 	entries, _ := os.ReadDir("/proc") // the next call tries again
-	before, self := t.descends, os.Getpid()
+	before := t.descends
+	self := os.Getpid()
 	t.descends = map[int]bool{0: false, self: true}
 	for _, e := range entries {
 		pid, err := strconv.Atoi(e.Name())
@@ -38,14 +39,16 @@ func (t *processTree) list() (pids []int) {
 
 // classify follows the parents of a process. known is false if one of them has just ended.
 func (t *processTree) classify(pid int) (descends, known bool) {
-	if descends, known = t.descends[pid]; known {
+	descends, known = t.descends[pid]
+	if known {
 		return descends, true
 	}
 	status := readStatus(pid)
 	if status == "" {
 		return false, false
 	}
-	if descends, known = t.classify(statusField(status, "PPid")); known {
+	descends, known = t.classify(statusField(status, "PPid"))
+	if known {
 		t.descends[pid] = descends
 	}
 	return descends, known

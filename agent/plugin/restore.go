@@ -76,7 +76,8 @@ func (c *Collection) Restore(ctx context.Context, id string, release resource.Re
 	}
 	do := func(ctx context.Context) error { return c.apply(ctx, d, r) }
 	if !release.Exists || release.Purge {
-		if r.Ensure = resource.Absent; state["present"] == false {
+		r.Ensure = resource.Absent
+		if state["present"] == false {
 			return resource.Plan{Effect: resource.Missing}, nil
 		}
 		return resource.Plan{Effect: resource.Removed, Do: do}, nil

@@ -60,9 +60,12 @@ func (j job) start(ctx context.Context) (o outcome, err error) {
 	ctx, cancel := context.WithTimeout(ctx, j.Timeout+2*killTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "/proc/self/exe", SupervisorCommand)
-	cmd.Args[0], cmd.Env, cmd.Stdin = "muster-agent", []string{"GOMAXPROCS=2"}, bytes.NewReader(input)
+	cmd.Args[0] = "muster-agent"
+	cmd.Env = []string{"GOMAXPROCS=2"}
+	cmd.Stdin = bytes.NewReader(input)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Pdeathsig: syscall.SIGTERM}
-	cmd.Cancel, cmd.WaitDelay = func() error { return cmd.Process.Signal(syscall.SIGTERM) }, killTimeout
+	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
+	cmd.WaitDelay = killTimeout
 	runtime.LockOSThread() // the parent-death signal belongs to the thread
 	defer runtime.UnlockOSThread()
 	output, err := cmd.Output()

@@ -42,7 +42,9 @@ func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id st
 
 // throttle passes events on until ctx ends. It delays those beyond the rate, and loses none.
 func throttle(ctx context.Context, events <-chan string, changed func(id string)) {
-	pending, refilled := map[string]bool{}, map[string]time.Time{} // refilled: when a resource has its whole burst again
+	// refilled: when a resource has its whole burst again
+	pending := map[string]bool{}
+	refilled := map[string]time.Time{}
 	var tick <-chan time.Time
 	for {
 		select {

@@ -52,9 +52,11 @@ func (d Diff) Empty() bool { return len(d.Expected) == 0 }
 // Add records that attribute key differs.
 func (d *Diff) Add(key string, expected, observed any) {
 	if d.Expected == nil {
-		d.Expected, d.Observed = State{}, State{}
+		d.Expected = State{}
+		d.Observed = State{}
 	}
-	d.Expected[key], d.Observed[key] = expected, observed
+	d.Expected[key] = expected
+	d.Observed[key] = observed
 }
 
 // Watcher is a collection that is notified of changes by the system. Watch calls changed(id) when one of the

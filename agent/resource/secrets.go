@@ -64,6 +64,8 @@ func Explain(ctx context.Context, c Explainer, id string, want json.RawMessage, 
 }
 
 func (d Diff) masked(s collection.Secrets) Diff {
-	d.Expected, d.Observed, d.Context = s.MaskState(d.Expected), s.MaskState(d.Observed), s.MaskState(d.Context)
+	d.Expected = s.MaskState(d.Expected)
+	d.Observed = s.MaskState(d.Observed)
+	d.Context = s.MaskState(d.Context)
 	return d
 }

@@ -81,7 +81,8 @@ func TestResumedTrialKeepsItsSnapshotsAndDeadline(t *testing.T) {
 	deadline := f.Deadline
 	f.must(f.m.Recover(t.Context(), "order"))
 	f.Trial = f.m.Open("order", "", nil)
-	if f.must(f.change(1, "/b", true)); f.Deadline != deadline {
+	f.must(f.change(1, "/b", true))
+	if f.Deadline != deadline {
 		t.Error("a repeated step moved the deadline")
 	}
 	f.must(f.End(t.Context(), "task 2 failed", nil))
@@ -126,7 +127,8 @@ func TestUndoReportsEditsThatAreLost(t *testing.T) {
 		"failed fetch":   {"git", "$D/app", checkout + `v1"}`, checkout + `gone"}`, "edited", "undone: why\nput back: checkout"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			f, d := newFixture(t), resourcetest.NewDirectory(t, c.id)
+			f := newFixture(t)
+			d := resourcetest.NewDirectory(t, c.id)
 			f.m.Collections = resource.Set{"archives": archives.New(d.Machine, d.Path+"/state"), "git": git.New(d.Machine)}
 			d.Collection = f.m.Collections.Get(c.collection)
 			d.Sh(`git init -qb main origin; cd origin; git config user.name t; git config user.email t@example.org

@@ -76,7 +76,8 @@ func (m *Machine) Recover(ctx context.Context, id string) error {
 		if !r.Pending() {
 			return nil
 		}
-		r.PID, r.Resumed = os.Getpid(), true
+		r.PID = os.Getpid()
+		r.Resumed = true
 		if err := errors.Join(m.save(r), m.startGuard(ctx, r.ID)); err != nil {
 			m.Log.Warn("a risky change continues without a new guard", "error", err)
 		}
@@ -173,7 +174,8 @@ func (t *Trial) snapshot(ctx context.Context, num int, s wire.Step, previous jso
 			return e, err
 		}
 	}
-	c, want := t.m.Collections.Get(s.Collection), s.Want
+	c := t.m.Collections.Get(s.Collection)
+	want := s.Want
 	if s.Collection == services {
 		want = json.RawMessage(`{"running":true}`) // a restart changes it, too
 	} else if previous != nil && matches(ctx, c, s.Resource, previous) {
@@ -182,7 +184,8 @@ func (t *Trial) snapshot(ctx context.Context, num int, s wire.Step, previous jso
 	if len(want) == 0 {
 		want = previous
 	}
-	if _, e.Recorded = c.(resource.Restorer); !e.Recorded {
+	_, e.Recorded = c.(resource.Restorer)
+	if !e.Recorded {
 		return e, nil
 	}
 	exists, err := t.ledger.Snapshot(ctx, t.m.Collections, s.Collection, s.Resource, want)

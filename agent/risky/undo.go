@@ -39,7 +39,8 @@ type phase struct {
 
 // undo undoes a pending change and ends its trial. The caller holds the lock.
 func (m *Machine) undo(ctx context.Context, r *Record, reason string) error {
-	r.Reason, r.Left = cmp.Or(r.Reason, reason), map[int]string{}
+	r.Reason = cmp.Or(r.Reason, reason)
+	r.Left = map[int]string{}
 	why, details, _ := strings.Cut(r.Reason, "\n")
 	m.Log.Warn("undoing a risky change", "what", r.Title, "reason", why)
 	_ = os.Remove(m.path(reserveFile))

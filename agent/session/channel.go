@@ -135,7 +135,8 @@ func (c *channel) openTerminal(payload []byte) (err error) {
 }
 
 func (c *channel) resize(columns, rows uint32) error {
-	width, height := cmp.Or(uint16(columns), 80), cmp.Or(uint16(rows), 24)
+	width := cmp.Or(uint16(columns), 80)
+	height := cmp.Or(uint16(rows), 24)
 	return errors.Join(c.s.conn.Send(wire.FrameResize, fmt.Appendf(nil, "%dx%d", width, height)), c.terminal.resize(width, height))
 }
 
@@ -159,7 +160,10 @@ func (c *channel) runInTerminal(ctx context.Context, j *job) (int, error) {
 	t := c.terminal
 	defer t.close()
 	cmd := c.command(j.command)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.SysProcAttr.Setctty = t.slave, t.slave, t.slave, true
+	cmd.Stdin = t.slave
+	cmd.Stdout = t.slave
+	cmd.Stderr = t.slave
+	cmd.SysProcAttr.Setctty = true
 	if err := cmd.Start(); err != nil {
 		return 0, err
 	}
@@ -185,7 +189,8 @@ func (c *channel) runWithPipes(ctx context.Context, j *job) (int, error) {
 	cmd := c.command(j.command)
 	var stdin io.WriteCloser
 	var stdout, stderr io.Reader
-	if stderr, cmd.Stderr = p.from(); j.sftp { // apart from standard output, to which a profile may print
+	stderr, cmd.Stderr = p.from()
+	if j.sftp { // apart from standard output, to which a profile may print
 		stdin, stdout, cmd.ExtraFiles = p.forSFTP()
 		cmd.Stdout = cmd.Stderr
 	} else {

@@ -118,7 +118,8 @@ func (l *Launcher) config(ctx context.Context, p wire.SessionParams) (cfg config
 	if cfg.UID != os.Geteuid() {
 		return cfg, forbidden("this agent runs with --root or without privileges, so it has sessions only for its own account")
 	}
-	if cfg.Home = l.Root; cfg.Home == "" {
+	cfg.Home = l.Root
+	if cfg.Home == "" {
 		cfg.Home, err = os.UserHomeDir()
 	}
 	return cfg, err
@@ -155,7 +156,8 @@ func readKeys(path string) (keys [][]byte, err error) {
 		return nil, fmt.Errorf("other accounts can change %s: give it to the agent's account, with mode 0644", path)
 	}
 	for i, line := range bytes.Split(text, []byte("\n")) {
-		if line = bytes.TrimSpace(line); len(line) == 0 || line[0] == '#' {
+		line = bytes.TrimSpace(line)
+		if len(line) == 0 || line[0] == '#' {
 			continue
 		}
 		key, _, options, _, err := ssh.ParseAuthorizedKey(line)
@@ -188,7 +190,10 @@ func (l *Launcher) spawn(ctx context.Context, input launch) (wait func(), err er
 	}
 	argv := machine.InScope(ctx, []string{self, Command})
 	cmd := exec.Command(argv[0], argv[1:]...)
-	cmd.Dir, cmd.Env, cmd.Stdin, cmd.SysProcAttr = "/", proxyEnvironment(), bytes.NewReader(text), &syscall.SysProcAttr{Setsid: true}
+	cmd.Dir = "/"
+	cmd.Env = proxyEnvironment()
+	cmd.Stdin = bytes.NewReader(text)
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	out, err := cmd.StdoutPipe()
 	if err == nil {
 		err = cmd.Start()

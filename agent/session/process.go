@@ -24,10 +24,13 @@ const hangupGrace = 2 * time.Second
 
 // command returns the process for a command line, or for a shell if it is "". runuser or su open a session of PAM for the account.
 func (c *channel) command(line string) *exec.Cmd {
-	cfg, env := c.s.cfg, []string{"PATH=" + sys.SearchPath}
-	argv, option := []string{cmp.Or(program("runuser"), program("su"), "su"), "-l"}, "-c"
+	cfg := c.s.cfg
+	env := []string{"PATH=" + sys.SearchPath}
+	argv := []string{cmp.Or(program("runuser"), program("su"), "su"), "-l"}
+	option := "-c"
 	if cfg.Home != "" {
-		argv, env = []string{"/bin/sh"}, append(env, "HOME="+cfg.Home, "USER="+cfg.Account)
+		argv = []string{"/bin/sh"}
+		env = append(env, "HOME="+cfg.Home, "USER="+cfg.Account)
 	} else {
 		help, _ := exec.Command(argv[0], "--help").Output() // BusyBox and older versions have fewer options
 		if bytes.Contains(help, []byte("--session-command")) {
@@ -50,7 +53,9 @@ func (c *channel) command(line string) *exec.Cmd {
 		env = append(env, "TERM="+c.term)
 	}
 	cmd := exec.Command(argv[0], argv[1:]...)
-	cmd.Dir, cmd.Env, cmd.SysProcAttr = cmp.Or(cfg.Home, "/"), env, &syscall.SysProcAttr{Setsid: true}
+	cmd.Dir = cmp.Or(cfg.Home, "/")
+	cmd.Env = env
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	return cmd
 }
 
@@ -110,14 +115,18 @@ type pipes struct {
 // from returns a pipe to which the program writes.
 func (p *pipes) from() (ours, theirs *os.File) {
 	ours, theirs, err := os.Pipe()
-	p.ours, p.theirs, p.err = append(p.ours, ours), append(p.theirs, theirs), errors.Join(p.err, err)
+	p.ours = append(p.ours, ours)
+	p.theirs = append(p.theirs, theirs)
+	p.err = errors.Join(p.err, err)
 	return ours, theirs
 }
 
 // to returns a pipe from which the program reads.
 func (p *pipes) to() (ours, theirs *os.File) {
 	theirs, ours, err := os.Pipe()
-	p.ours, p.theirs, p.err = append(p.ours, ours), append(p.theirs, theirs), errors.Join(p.err, err)
+	p.ours = append(p.ours, ours)
+	p.theirs = append(p.theirs, theirs)
+	p.err = errors.Join(p.err, err)
 	return ours, theirs
 }
 

@@ -141,7 +141,8 @@ func (s *server) login() (<-chan ssh.NewChannel, error) {
 	if s.cfg.NeedsKey {
 		cfg.PublicKeyCallback = s.checkKey
 	} else {
-		cfg.NoClientAuth, cfg.NoClientAuthCallback = true, func(c ssh.ConnMetadata) (*ssh.Permissions, error) { return nil, s.checkAccount(c) }
+		cfg.NoClientAuth = true
+		cfg.NoClientAuthCallback = func(c ssh.ConnMetadata) (*ssh.Permissions, error) { return nil, s.checkAccount(c) }
 	}
 	late := time.AfterFunc(loginTimeout, func() { s.end(errors.New("the client did not log in")) })
 	defer late.Stop()

@@ -139,8 +139,9 @@ func TestTerminalHasSizeModesAndLocale(t *testing.T) {
 		}
 	}
 	in := must(s.StdinPipe())
-	if err := errors.Join(s.Setenv("LC_TIME", "C"), s.RequestPty("vt100", 30, 100, ssh.TerminalModes{ssh.ECHO: 0}),
-		s.Start("echo $TERM $LC_TIME $(stty size); read a; stty size")); err != nil {
+	err := errors.Join(s.Setenv("LC_TIME", "C"), s.RequestPty("vt100", 30, 100, ssh.TerminalModes{ssh.ECHO: 0}),
+		s.Start("echo $TERM $LC_TIME $(stty size); read a; stty size"))
+	if err != nil {
 		t.Fatal(err)
 	}
 	r.waitRecorded("vt100 C 30 100")
@@ -219,7 +220,9 @@ func (i impostor) PublicKey() ssh.PublicKey { return i.offered }
 
 func TestOnlyListedKeyThatSignsLogsIn(t *testing.T) {
 	t.Parallel()
-	listed, second, other := must(ssh.NewSignerFromKey(newKey())), must(ssh.NewSignerFromKey(newKey())), must(ssh.NewSignerFromKey(newKey()))
+	listed := must(ssh.NewSignerFromKey(newKey()))
+	second := must(ssh.NewSignerFromKey(newKey()))
+	other := must(ssh.NewSignerFromKey(newKey()))
 	for name, c := range map[string]struct {
 		account string
 		keys    []ssh.Signer
@@ -231,7 +234,8 @@ func TestOnlyListedKeyThatSignsLogsIn(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := start(t, func(c *config) {
-				c.NeedsKey, c.Keys = true, [][]byte{second.PublicKey().Marshal(), listed.PublicKey().Marshal()}
+				c.NeedsKey = true
+				c.Keys = [][]byte{second.PublicKey().Marshal(), listed.PublicKey().Marshal()}
 			})
 			if _, err := r.login(c.account, ssh.PublicKeys(c.keys...)); (err == nil) != c.ok {
 				t.Fatalf("login: %v", err)
@@ -245,10 +249,12 @@ func TestOnlyListedKeyThatSignsLogsIn(t *testing.T) {
 
 func TestForwardingReachesOnlyAllowedAddresses(t *testing.T) {
 	r := start(t, func(c *config) { c.Forward = []netip.Prefix{netip.MustParsePrefix("224.0.0.0/8")} })
-	client, ln := must(r.login("ann")), must(net.Listen("tcp", "127.0.0.1:0"))
+	client := must(r.login("ann"))
+	ln := must(net.Listen("tcp", "127.0.0.1:0"))
 	defer ln.Close()
 	port := strconv.Itoa(ln.Addr().(*net.TCPAddr).Port)
-	near, far := must(client.Dial("tcp", "localhost:"+port)), must(ln.Accept())
+	near := must(client.Dial("tcp", "localhost:"+port))
+	far := must(ln.Accept())
 	_, _ = io.WriteString(near, "question")
 	_ = near.(interface{ CloseWrite() error }).CloseWrite()
 	_, _ = far.Write(append(must(io.ReadAll(far)), " answered"...))
@@ -287,7 +293,8 @@ func TestSFTPRecordsPathsButNoContent(t *testing.T) {
 
 func TestLauncherRefusesWhatItCannotEnforce(t *testing.T) {
 	t.Parallel()
-	me, key := must(user.Current()).Username, string(ssh.MarshalAuthorizedKey(must(ssh.NewPublicKey(newKey().Public()))))
+	me := must(user.Current()).Username
+	key := string(ssh.MarshalAuthorizedKey(must(ssh.NewPublicKey(newKey().Public()))))
 	for want, c := range map[string]struct {
 		keys string
 		mode os.FileMode

@@ -25,7 +25,8 @@ const (
 // forSFTP returns the pipes to and from the SFTP server, and the files that it inherits.
 func (p *pipes) forSFTP() (to, from *os.File, inherited []*os.File) {
 	self, err := os.Open("/proc/self/exe")
-	p.theirs, p.err = append(p.theirs, self), errors.Join(p.err, err)
+	p.theirs = append(p.theirs, self)
+	p.err = errors.Join(p.err, err)
 	to, input := p.to()
 	from, output := p.from()
 	return to, from, []*os.File{self, input, output}

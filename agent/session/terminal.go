@@ -38,7 +38,10 @@ func openTerminal(uid int, modes []byte) (_ *terminal, err error) {
 	return t, nil
 }
 
-func (t *terminal) close() { _, _ = t.master.Close(), t.slave.Close() } // either may be closed or nil
+func (t *terminal) close() {
+	_ = t.master.Close()
+	_ = t.slave.Close()
+} // either may be closed or nil
 
 // control calls f with the descriptor of the master.
 func (t *terminal) control(f func(fd int) error) (err error) {

@@ -59,9 +59,11 @@ func (h *history) attempt(doc *model.Application, settings []plan.Effective) (ke
 			secrets = append(secrets, now[s.Key])
 		}
 	}
-	h.Secrets, h.Rotated = secrets, h.Rotated || !slices.Equal(secrets, h.Secrets)
+	h.Rotated = h.Rotated || !slices.Equal(secrets, h.Secrets)
+	h.Secrets = secrets
 	if !maps.Equal(now, h.Attempted) {
-		h.Attempted, h.Done = now, nil
+		h.Attempted = now
+		h.Done = nil
 	}
 	if !h.Installed {
 		return []string{"_install"}

@@ -55,7 +55,8 @@ func load(path string, stdin io.Reader) (*description, error) {
 	env := &model.EnvironmentRow{Object: model.NewObject(org.ID, org.ID, local)}
 	host := &model.HostRow{Object: model.NewObject(org.ID, env.ID, hostname)}
 	d := &description{rows: state.NewStatic(), app: &model.ApplicationRow{Document: doc}}
-	d.app.Object, d.app.Files = model.NewObject(org.ID, org.ID, doc.Name), make(map[string]model.FileState, len(doc.Files))
+	d.app.Object = model.NewObject(org.ID, org.ID, doc.Name)
+	d.app.Files = make(map[string]model.FileState, len(doc.Files))
 	d.app.Derived = &sync.Map{}
 	d.context = &model.ContextRow{ID: model.NewID(), OrgID: org.ID, HostID: host.ID, AppID: d.app.ID}
 	d.rows.Add(org, env, host, d.app, d.context)
@@ -137,7 +138,8 @@ func (d *description) loadContents(dir string) error {
 	source := func(i int) string {
 		return filepath.Join(dir, archive.FilesFolder, archive.FileName(doc.Files[i].Name, ""))
 	}
-	contents, errs := make([][]byte, len(doc.Files)), make([]error, len(doc.Files))
+	contents := make([][]byte, len(doc.Files))
+	errs := make([]error, len(doc.Files))
 	firstFailure(len(doc.Files), func(i int) bool {
 		if inline := doc.Files[i].Content; inline != nil {
 			contents[i] = []byte(*inline)
@@ -147,8 +149,10 @@ func (d *description) loadContents(dir string) error {
 		return true
 	})
 	for i, content := range contents {
-		f, err := &doc.Files[i], errs[i]
-		if f.Content = nil; errors.Is(err, fs.ErrNotExist) && doc.IsTemplate() { // the expansion says whether it needs one
+		f := &doc.Files[i]
+		err := errs[i]
+		f.Content = nil
+		if errors.Is(err, fs.ErrNotExist) && doc.IsTemplate() { // the expansion says whether it needs one
 			continue
 		} else if errors.Is(err, fs.ErrNotExist) {
 			d.warnings = append(d.warnings, fmt.Sprintf("%s is described as empty, since %s does not exist", f.Path, source(i)))
@@ -176,7 +180,8 @@ func (d *description) loadContents(dir string) error {
 
 // loadTree reads the directory or archive of a tree.
 func (d *description) loadTree(dir string, t *model.Tree) error {
-	dir, name := filepath.Join(dir, archive.TreesFolder), archive.FileName(t.Name, "")
+	dir = filepath.Join(dir, archive.TreesFolder)
+	name := archive.FileName(t.Name, "")
 	tree, err := filetree.Read(os.DirFS(dir), name)
 	if errors.Is(err, fs.ErrNotExist) {
 		d.warnings = append(d.warnings, fmt.Sprintf("%s is described as empty, since %s does not exist", t.Path, filepath.Join(dir, name)))
@@ -219,7 +224,8 @@ func (d *description) expanded() *model.ApplicationRow {
 
 // dropDeclaredOwners removes owners and groups that the application itself creates, which it cannot do below another root.
 func (d *description) dropDeclaredOwners() {
-	doc, declared := &d.expanded().Document, map[string]bool{}
+	doc := &d.expanded().Document
+	declared := map[string]bool{}
 	drop := func(names ...*string) {
 		for _, name := range names {
 			if declared[*name] {

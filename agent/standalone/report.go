@@ -106,7 +106,8 @@ func (r *run) printText(text string) {
 }
 
 func (r *run) printSummary() {
-	changed, s := "changed", r.summary
+	changed := "changed"
+	s := r.summary
 	if r.DryRun {
 		changed = "would change"
 	}

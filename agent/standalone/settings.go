@@ -78,7 +78,8 @@ func (d *description) settingRow(s Setting, stdin io.Reader) (*model.SettingRow,
 		if err != nil { // without the name of the file, in case the secret was given in its place
 			return nil, fmt.Errorf("--secret takes the name of a file with the value: %w", cmp.Or(errors.Unwrap(err), err))
 		}
-		s.Value, row.Schema = strings.TrimSuffix(strings.TrimSuffix(string(text), "\n"), "\r"), json.RawMessage(`{"secret":true}`)
+		s.Value = strings.TrimSuffix(strings.TrimSuffix(string(text), "\n"), "\r")
+		row.Schema = json.RawMessage(`{"secret":true}`)
 	}
 	if !utf8.ValidString(s.Value) {
 		return nil, errors.New("the value is not UTF-8")
@@ -121,7 +122,8 @@ func (r *run) addGenerated() error {
 	if len(missing) == 0 {
 		return nil
 	}
-	file, values := filepath.Join(r.dir, generatedFile), map[string]json.RawMessage{}
+	file := filepath.Join(r.dir, generatedFile)
+	values := map[string]json.RawMessage{}
 	text, err := os.ReadFile(file)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("read the generated secrets: %w", err)

@@ -184,8 +184,10 @@ func (r *run) execute(ctx context.Context, all []resource.Collection) (err error
 	if err := r.runSteps(ctx); err != nil {
 		return err
 	}
-	if undone, err = r.executor.Confirm(ctx); undone != "" {
-		r.summary.Failed, r.summary.Changed = r.summary.Failed+r.summary.Changed, 0
+	undone, err = r.executor.Confirm(ctx)
+	if undone != "" {
+		r.summary.Failed = r.summary.Failed + r.summary.Changed
+		r.summary.Changed = 0
 	}
 	if err = errors.Join(err, r.noteUndone("The change", undone)); err != nil {
 		return err
@@ -194,8 +196,11 @@ func (r *run) execute(ctx context.Context, all []resource.Collection) (err error
 		return err
 	}
 	h := &r.history
-	h.Installed, h.Applied, h.Done = true, h.Attempted, nil
-	h.SecretFiles, h.Rotated = r.secret, false
+	h.Installed = true
+	h.Applied = h.Attempted
+	h.Done = nil
+	h.SecretFiles = r.secret
+	h.Rotated = false
 	return r.saveHistory()
 }
 
@@ -259,14 +264,17 @@ func (r *run) plan(ctx context.Context) error {
 			s.Risky = &wire.Risky{Timeout: t.Risky.Timeout, Check: t.Risky.Check, Undo: t.Risky.Undo}
 		}
 		if t.Inputs != "" { // the template prints the time, which alone is no reason to write the file
-			key, last := r.history.digest(t.Resource, t.Inputs), s
-			if last.Content = r.history.Timed[key]; last.Content != "" && r.countUnchangedFiles(ctx, []wire.Step{last}) == 1 {
+			key := r.history.digest(t.Resource, t.Inputs)
+			last := s
+			last.Content = r.history.Timed[key]
+			if last.Content != "" && r.countUnchangedFiles(ctx, []wire.Step{last}) == 1 {
 				s = last
 			}
 			timed[key] = s.Content
 		}
 		done := s.Verb == wire.VerbAct && slices.Contains(r.history.Done, actionKey(s))
-		if s.IfNotified = s.IfNotified || done; !done || s.Handles != "" { // actions come last, so Restart stays valid
+		s.IfNotified = s.IfNotified || done
+		if !done || s.Handles != "" { // actions come last, so Restart stays valid
 			r.steps = append(r.steps, s)
 		}
 	}

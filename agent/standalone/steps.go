@@ -29,7 +29,8 @@ func (r *run) runSteps(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	changed, changedCollections := make([]bool, len(r.steps)), map[string]bool{}
+	changed := make([]bool, len(r.steps))
+	changedCollections := map[string]bool{}
 	next := 0 // first step that may have something to do
 	for i, s := range r.steps {
 		restart := len(s.Restart) > 0 && (due[journal.Key(s.Collection, s.Resource)] || slices.ContainsFunc(s.Restart, func(n int) bool { return changed[n] }))
@@ -62,7 +63,8 @@ func (r *run) runSteps(ctx context.Context) error {
 				f.sentence = "can be checked only after the changes above: " + r.mask(f.err.Error())
 			}
 			r.summary.Changed++
-			changed[i], changedCollections[s.Collection] = true, true
+			changed[i] = true
+			changedCollections[s.Collection] = true
 			r.print("would change", s, f.sentence)
 			r.printText(f.diff)
 		default:

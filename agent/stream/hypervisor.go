@@ -36,7 +36,8 @@ func (h *Hypervisor) Set(uri string) error {
 	if err != nil || len(uri) > 200 {
 		return invalid
 	}
-	driver, query := strings.TrimSuffix(u.Scheme, "+unix"), u.Query()
+	driver := strings.TrimSuffix(u.Scheme, "+unix")
+	query := u.Query()
 	socket := query.Get("socket")
 	query.Del("socket")
 	known := []string{"qemu/system", "lxc/system", "lxc/", "test/default"}
@@ -46,7 +47,8 @@ func (h *Hypervisor) Set(uri string) error {
 	if !slices.Contains(known, driver+u.Path) || u.Host != "" || u.User != nil || len(query) > 0 || socket != "" && !path.IsAbs(socket) {
 		return invalid
 	}
-	h.uri, h.sockets = uri, []string{socket}
+	h.uri = uri
+	h.sockets = []string{socket}
 	if socket == "" { // newer systems have one daemon for each driver
 		h.sockets = []string{"/var/run/libvirt/libvirt-sock", "/var/run/libvirt/virt" + driver + "d-sock"}
 	}

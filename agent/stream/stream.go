@@ -45,13 +45,15 @@ func Dial(ctx context.Context, call Call) (*framed.Conn, error) {
 		conn net.Conn
 		err  error
 	}
-	results, addresses := make(chan result), call.Request.Addresses
+	results := make(chan result)
+	addresses := call.Request.Addresses
 	var failures []string
 	for started := 0; len(failures) < len(addresses); {
 		var next <-chan time.Time
 		if started < len(addresses) {
 			address := addresses[started]
-			started, next = started+1, time.After(nextAddress)
+			started = started + 1
+			next = time.After(nextAddress)
 			go func() {
 				conn, err := connect(ctx, call, address)
 				results <- result{conn, err}

@@ -78,7 +78,8 @@ func (c *accountCache[T]) get(m *Machine, name string, parse func([]byte) []T) (
 	}
 	entries := slices.Clip(parse(text)) // callers append
 	if stable {
-		c.version, c.entries = version, entries
+		c.version = version
+		c.entries = entries
 	}
 	return entries, nil
 }

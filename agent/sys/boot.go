@@ -53,13 +53,18 @@ func (j BootJob) files() []bootFile {
 		forSystemd += " " + strings.NewReplacer("%", "%%", "$", "$$").Replace(strconv.Quote(word))
 		forShell += " '" + strings.ReplaceAll(word, "'", `'\''`) + "'"
 	}
-	target, depend, background := "multi-user.target", "after net", " </dev/null >/dev/null 2>&1 &"
+	target := "multi-user.target"
+	depend := "after net"
+	background := " </dev/null >/dev/null 2>&1 &"
 	runlevels := []string{"/etc/runlevels/default/" + j.Name}
 	if j.Early { // the service nftables deletes all firewall rules
-		target, depend, background = "sysinit.target", "after localmount nftables; before net muster-agent", ""
+		target = "sysinit.target"
+		depend = "after localmount nftables; before net muster-agent"
+		background = ""
 		runlevels = append(runlevels, "/etc/runlevels/boot/"+j.Name) // Debian never enters this one
 	}
-	units, unit := "/etc/systemd/system/", j.Name+".service"
+	units := "/etc/systemd/system/"
+	unit := j.Name + ".service"
 	return []bootFile{{
 		sign: "/run/systemd/system", name: units + unit, links: []string{units + target + ".wants/" + unit}, perm: 0o644,
 		content: fmt.Sprintf("%sExecStart=%s\n[Install]\nWantedBy=%s\n", j.Unit, forSystemd[1:], target),

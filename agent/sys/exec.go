@@ -159,7 +159,8 @@ func (m *Machine) run(ctx context.Context, c Command, program string) (Result, e
 		defer script.Close()
 		cmd.ExtraFiles = []*os.File{script}
 	}
-	cmd.Stdout, cmd.Stderr = cmp.Or(c.Output, stdout.file), stderr.file
+	cmd.Stdout = cmp.Or(c.Output, stdout.file)
+	cmd.Stderr = stderr.file
 	if c.Live != nil {
 		cmd.Stderr = cmd.Stdout
 	}

@@ -51,7 +51,8 @@ func (m *Machine) Readlink(name string) (target string, i Info, err error) {
 	err = m.change(OpOpen, name, func(fd int, st *unix.Stat_t, _ error) error {
 		buf := make([]byte, unix.PathMax)
 		n, err := unix.Readlinkat(fd, "", buf)
-		target, i = string(buf[:max(n, 0)]), infoOf(st)
+		target = string(buf[:max(n, 0)])
+		i = infoOf(st)
 		return err
 	})
 	return target, i, err

@@ -26,7 +26,9 @@ func watchMounts() (paths <-chan string, stop func()) {
 		_ = unix.Close(table)
 		return nil, func() {}
 	}
-	out, done, before := make(chan string), make(chan struct{}), readMounts()
+	out := make(chan string)
+	done := make(chan struct{})
+	before := readMounts()
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		for {
@@ -48,7 +50,8 @@ func watchMounts() (paths <-chan string, stop func()) {
 		close(done)
 		_ = stopper.Close()
 		wg.Wait()
-		_, _ = stopped.Close(), unix.Close(table)
+		_ = stopped.Close()
+		_ = unix.Close(table)
 	}
 }
 

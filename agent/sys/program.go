@@ -50,7 +50,8 @@ func (m *Machine) copyIfExposed(name, digest string) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	private, sum := os.NewFile(uintptr(fd), fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), fd)), sha256.New()
+	private := os.NewFile(uintptr(fd), fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), fd))
+	sum := sha256.New()
 	_, err = io.Copy(io.MultiWriter(private, sum), io.LimitReader(f, maxProgramCopy))
 	if err == nil && hex.EncodeToString(sum.Sum(nil)) != digest {
 		err = fmt.Errorf("%w: it does not have the described content, and users other than root can change it; apply the file again, or keep it where only root can write", ErrUnsafePath)

@@ -160,7 +160,8 @@ func (w *walk) link(part, at string) (target string, isLink bool, err error) {
 	if err := w.at().allows(at, st.Uid); err != nil {
 		return "", true, err
 	}
-	if w.links++; w.links > maxLinks {
+	w.links++
+	if w.links > maxLinks {
 		return "", true, &fs.PathError{Op: string(OpOpen), Path: at, Err: unix.ELOOP}
 	}
 	buf := make([]byte, unix.PathMax)

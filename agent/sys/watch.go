@@ -136,7 +136,8 @@ func (w *watch) updateWatches() error {
 			if err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, fs.ErrPermission) {
 				return fmt.Errorf("watch %s: %w", dir, err)
 			}
-			w.dirs[dir], added = info, true
+			w.dirs[dir] = info
+			added = true
 		}
 		if !added {
 			break
@@ -161,12 +162,14 @@ func (w *watch) unwatch(dir string) {
 
 // follow finds out where the names are, and returns the directories on the way.
 func (w *watch) follow() map[string]os.FileInfo {
-	w.entries, w.ways = map[string][]string{}, map[string][]string{}
+	w.entries = map[string][]string{}
+	w.ways = map[string][]string{}
 	dirs := map[string]os.FileInfo{}
 	for dir, names := range w.names {
 		at, ok := w.followTo(dir, dirs)
 		for _, name := range names {
-			if host := filepath.Join(at, path.Base(name)); ok {
+			host := filepath.Join(at, path.Base(name))
+			if ok {
 				w.entries[host] = append(w.entries[host], name)
 			}
 		}
@@ -203,12 +206,14 @@ func (w *watch) followTo(dir string, dirs map[string]os.FileInfo) (at string, ok
 		case err != nil:
 			return "", false
 		case info.IsDir():
-			at, dirs[next] = next, info
+			at = next
+			dirs[next] = info
 			continue
 		}
 		target, err := os.Readlink(next)
 		st, known := info.Sys().(*syscall.Stat_t)
-		if links++; err != nil || !known || !trusted(st.Uid) || links > maxLinks || path.IsAbs(target) && w.m.confined != nil {
+		links++
+		if err != nil || !known || !trusted(st.Uid) || links > maxLinks || path.IsAbs(target) && w.m.confined != nil {
 			return "", false
 		}
 		if path.IsAbs(target) {

@@ -49,7 +49,8 @@ func watch(t *testing.T, m *sys.Machine, names ...string) *seen {
 // waitForSilence waits until no event has arrived for a while.
 func (s *seen) waitForSilence(t *testing.T) {
 	t.Helper()
-	last, since := -1, time.Now()
+	last := -1
+	since := time.Now()
 	poll.Until(t, "silence", func() bool {
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -58,7 +59,8 @@ func (s *seen) waitForSilence(t *testing.T) {
 			total += n
 		}
 		if total != last {
-			last, since = total, time.Now()
+			last = total
+			since = time.Now()
 		}
 		return time.Since(since) > 50*time.Millisecond
 	})

@@ -28,7 +28,9 @@ func readXattrs(fd int) (Xattrs, error) {
 	if n, err := unix.Listxattr(at, nil); unsupported(err) || err == nil && n == 0 {
 		return nil, nil
 	}
-	x, size, buf := Xattrs{}, 0, make([]byte, maxXattr)
+	x := Xattrs{}
+	size := 0
+	buf := make([]byte, maxXattr)
 	n, err := unix.Listxattr(at, buf)
 	if err != nil && !errors.Is(err, unix.E2BIG) && !errors.Is(err, unix.ENOENT) { // with too many names, or without /proc, there are none
 		return nil, fmt.Errorf("list the extended attributes: %w", err)
@@ -39,7 +41,8 @@ func readXattrs(fd int) (Xattrs, error) {
 			continue
 		}
 		if n, err := unix.Getxattr(at, name, buf); err == nil {
-			x[name], size = append([]byte{}, buf[:n]...), size+n
+			x[name] = append([]byte{}, buf[:n]...)
+			size = size + n
 		} else if !unsupported(err) {
 			return nil, fmt.Errorf("read the attribute %s: %w", name, err)
 		}

@@ -82,11 +82,14 @@ func (m *Machine) Read(ctx context.Context, refresh bool) patch.Updates {
 	declared := m.declared()
 	stamp := m.readStamp(declared)
 	if stamp != m.stamp || time.Since(m.listed) > listAge {
-		m.stamp, m.listed, m.scanned = stamp, time.Now(), time.Time{}
+		m.stamp = stamp
+		m.listed = time.Now()
+		m.scanned = time.Time{}
 		m.list(ctx, declared)
 	}
 	if time.Since(m.scanned) > scanAge {
-		m.scanned, m.doc.Restart = time.Now(), staleServices(os.DirFS("/"))
+		m.scanned = time.Now()
+		m.doc.Restart = staleServices(os.DirFS("/"))
 		m.doc.Reboot = rebootReasons(os.DirFS("/"), m.doc.Restart)
 	}
 	doc := m.doc
@@ -104,13 +107,15 @@ func (i index) due(now time.Time) bool {
 func (m *Machine) refresh(ctx context.Context) {
 	err := m.packages.Refresh(ctx)
 	now := time.Now().UTC().Truncate(time.Second)
-	switch m.stamp = ""; {
+	m.stamp = ""
+	switch {
 	case err == nil:
 		m.index = index{Refreshed: now, Next: now.Add(refreshEvery + rand.N(refreshJitter))}
 	case ctx.Err() == context.Canceled:
 		return
 	default:
-		m.index.Error, m.index.Next = publicText(err), now.Add(retryAfter+rand.N(retryJitter))
+		m.index.Error = publicText(err)
+		m.index.Next = now.Add(retryAfter + rand.N(retryJitter))
 	}
 	if data, err := json.Marshal(m.index); err == nil && m.file != "" {
 		_ = atomicfile.Write(m.file, data) // without it, the next agent only refreshes earlier
@@ -126,7 +131,8 @@ func (m *Machine) list(ctx context.Context, declared packages.Declared) {
 	}
 	all, err := m.packages.Updates(ctx, declared)
 	if err != nil {
-		m.doc.Error, m.listed = cmp.Or(m.doc.Error, publicText(err)), time.Now().Add(scanAge-listAge)
+		m.doc.Error = cmp.Or(m.doc.Error, publicText(err))
+		m.listed = time.Now().Add(scanAge - listAge)
 	}
 	m.doc.Packages = append(m.doc.Packages, all...)
 }

@@ -82,7 +82,8 @@ func runningDigest() string {
 
 // Stage writes a new binary for Switch, which gives it the time trial to reach the bus.
 func (b *Binary) Stage(data []byte, trial time.Duration) error {
-	b.trial, b.failure = trial, nil
+	b.trial = trial
+	b.failure = nil
 	b.deleteStaged()
 	syscall.ForkLock.RLock() // a file cannot be executed while a forked child has it open for writing
 	defer syscall.ForkLock.RUnlock()
@@ -126,7 +127,9 @@ func (b *Binary) try(ctx context.Context, log io.Writer) error {
 	var stdout, stderr excerpt
 	cmd := exec.CommandContext(ctx, b.staged(), os.Args[1:]...)
 	cmd.Env = append(os.Environ(), trialVariable+"=1", "NOTIFY_SOCKET=") // systemd supervises only this process
-	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = &stdout, io.MultiWriter(&stderr, log), 10*time.Second
+	cmd.Stdout = &stdout
+	cmd.Stderr = io.MultiWriter(&stderr, log)
+	cmd.WaitDelay = 10 * time.Second
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	runtime.LockOSThread() // Pdeathsig is sent when the thread ends
@@ -175,9 +178,11 @@ type excerpt struct {
 func (e *excerpt) Write(p []byte) (int, error) {
 	const size = 500
 	n := min(len(p), size-len(e.head))
-	e.head, e.tail = append(e.head, p[:n]...), append(e.tail, p[n:]...)
+	e.head = append(e.head, p[:n]...)
+	e.tail = append(e.tail, p[n:]...)
 	if len(e.tail) > size {
-		e.tail, e.gap = e.tail[len(e.tail)-size:], " … "
+		e.tail = e.tail[len(e.tail)-size:]
+		e.gap = " … "
 	}
 	return len(p), nil
 }

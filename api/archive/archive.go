@@ -108,7 +108,9 @@ func NewWriter(w io.Writer, m Manifest, now time.Time) (*Writer, error) {
 		return nil, fmt.Errorf("pack the archive: %w", err)
 	}
 	out := &Writer{zip: zip, tar: tar.NewWriter(zip), time: now.Truncate(time.Second), counter: counter{list: sha256.New()}}
-	m.Format, m.Version, m.Time = Format, Version, model.FormatTime(now)
+	m.Format = Format
+	m.Version = Version
+	m.Time = model.FormatTime(now)
 	return out, out.JSON(ManifestFile, m)
 }
 
@@ -211,7 +213,8 @@ func NewReader(r io.Reader) (*Reader, error) {
 
 // Unpacked counts unpacked bytes, also of archives inside this one. It returns TooLarge if they are too many.
 func (r *Reader) Unpacked(n int64) error {
-	if r.unpacked += n; r.unpacked > maxBytes {
+	r.unpacked += n
+	if r.unpacked > maxBytes {
 		return model.Errorf(model.TooLarge, "the archive unpacks to more than %d bytes", int64(maxBytes))
 	}
 	if r.unpacked > freeBytes+maxRatio*r.sent {
@@ -274,7 +277,8 @@ func (r *Reader) file(name string, size int64) (*File, error) {
 	if err != nil {
 		return nil, r.ended(err)
 	}
-	if r.last = name; name != ChecksumFile {
+	r.last = name
+	if name != ChecksumFile {
 		r.add(name, content)
 		return &File{name, content}, nil
 	}

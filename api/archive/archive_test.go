@@ -171,7 +171,8 @@ func TestLayoutFindsDocuments(t *testing.T) {
 				owner = o
 			}
 		}
-		if file, _ := Paths(typ, "", "x"); !typ.Local && owner.Name != "" {
+		file, _ := Paths(typ, "", "x")
+		if !typ.Local && owner.Name != "" {
 			if got, _ := l.Find(owner, file); got.Name != typ.Name {
 				t.Errorf("%s of a %s is of type %q", file, typ.Name, got.Name)
 			}
@@ -195,7 +196,8 @@ func TestFileNames(t *testing.T) {
 			t.Errorf("%q on %s: %q, want %q", c.name, c.system, got, c.want)
 		}
 	}
-	a, b := fileNameOn("linux", long, ".json"), fileNameOn("linux", long[:len(long)-1]+"y", ".json")
+	a := fileNameOn("linux", long, ".json")
+	b := fileNameOn("linux", long[:len(long)-1]+"y", ".json")
 	if len(a) > maxFileName || a == b || !strings.HasSuffix(a, ".json") || !strings.Contains(a, "%") {
 		t.Errorf("long names become %q and %q", a, b)
 	}
@@ -210,7 +212,8 @@ func FuzzFileName(f *testing.F) {
 			return
 		}
 		for _, system := range []string{"linux", "windows"} {
-			x, y := fileNameOn(system, a, ".json"), fileNameOn(system, b, ".json")
+			x := fileNameOn(system, a, ".json")
+			y := fileNameOn(system, b, ".json")
 			if a != b && x == y || strings.ContainsAny(x, "/\x00") || x == "." || x == ".." || len(x) > maxFileName {
 				t.Errorf("%q and %q are called %q and %q on %s", a, b, x, y, system)
 			}

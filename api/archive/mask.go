@@ -87,13 +87,15 @@ func RenameOrganization(t model.Type, doc *ordered.Object, from, to string) {
 // Pause changes a new document so that a job, webhook or notification channel does nothing until it is updated. It reports whether it would
 // have acted.
 func Pause(t model.Type, doc *ordered.Object) bool {
-	field, paused := "paused", any(true)
+	field := "paused"
+	paused := any(true)
 	events, _ := doc.Get("events").([]any)
 	views, _ := doc.Get("notifiableViews").([]any)
 	active := func(v any) bool { o, ok := v.(*ordered.Object); return ok && o.Get("active") == true }
 	switch {
 	case t.Name == "job":
-		field, paused = "enabled", false
+		field = "enabled"
+		paused = false
 	case t.Name == "webhook" && len(events) > 0, t.Name == "notification" && slices.ContainsFunc(views, active):
 	default:
 		return false

@@ -63,7 +63,8 @@ func bytesOf(f func()) uint64 {
 func TestPasswordsRememberForAMinute(t *testing.T) {
 	now := time.Unix(1000, 0)
 	p := auth.NewPasswords(auth.Hasher{}, limits.Default(), func() time.Time { return now })
-	ctx, h := context.Background(), auth.HashPassword("secret")
+	ctx := context.Background()
+	h := auth.HashPassword("secret")
 	verify := func(user, hash, password string) (ok bool, cost uint64) {
 		t.Helper()
 		cost = bytesOf(func() {
@@ -105,7 +106,8 @@ func TestUnknownUserCostsAsMuch(t *testing.T) {
 			}
 		})
 	}
-	known, unknown := cost(h), cost("")
+	known := cost(h)
+	unknown := cost("")
 	if known < 1<<20 || unknown < known*9/10 || known < unknown*9/10 {
 		t.Errorf("a known user costs %d bytes, an unknown one %d", known, unknown)
 	}
@@ -240,7 +242,8 @@ func FuzzFromRequest(f *testing.F) {
 // TestPasswordsOfOneAddressDoNotDelayOthers lets one address send many passwords, and checks how many of them are hashed before one from
 // elsewhere.
 func TestPasswordsOfOneAddressDoNotDelayOthers(t *testing.T) {
-	p, g := auth.NewPasswords(auth.Hasher{}, limits.Limits{Passwords: 1, PasswordsWaiting: 50}, nil), auth.NewGuard()
+	p := auth.NewPasswords(auth.Hasher{}, limits.Limits{Passwords: 1, PasswordsWaiting: 50}, nil)
+	g := auth.NewGuard()
 	attempt := func(user string, from netip.Addr) *auth.Attempt {
 		a, err := g.BeginAttempt(t.Context(), user, from)
 		if err != nil {

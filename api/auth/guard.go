@@ -202,7 +202,8 @@ func (g *Guard) of(c counter, now time.Time) *failures {
 		return &failures{changed: make(chan struct{})}
 	}
 	if now.Sub(f.last) >= guardForget {
-		f.count, f.next = 0, time.Time{}
+		f.count = 0
+		f.next = time.Time{}
 	}
 	return f
 }
@@ -216,10 +217,12 @@ func (a *Attempt) Done(right bool) {
 	a.end(func(f *failures, c counter, now time.Time) {
 		switch {
 		case !right:
-			f.count, f.last = f.count+1, now
+			f.count = f.count + 1
+			f.last = now
 			f.next = now.Add(c.delay(f.count))
 		case a.pair != nil && c.key == a.pair.key:
-			f.count, f.next = 0, time.Time{}
+			f.count = 0
+			f.next = time.Time{}
 		}
 	})
 	if right && a.pair != nil {
@@ -231,7 +234,8 @@ func (a *Attempt) Done(right bool) {
 
 // end records the result at each counter, and wakes the attempts that wait for it.
 func (a *Attempt) end(record func(*failures, counter, time.Time)) {
-	g, now := a.g, time.Now()
+	g := a.g
+	now := time.Now()
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if a.ended {

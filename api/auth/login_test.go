@@ -35,7 +35,8 @@ func finder(keys ...model.LoginKey) auth.KeyFinder {
 
 func TestSessionToken(t *testing.T) {
 	now := time.Unix(1_800_000_000, 0)
-	a, b := loginKey("a"), loginKey("b")
+	a := loginKey("a")
+	b := loginKey("b")
 	token, err := auth.SessionToken(a, &model.SessionRow{ID: "S", UserID: "U", Created: now, Expires: now.Add(time.Hour)})
 	if err != nil {
 		t.Fatal(err)
@@ -181,21 +182,24 @@ func guess(t *testing.T, g *auth.Guard, account string, from netip.Addr) (took t
 func TestGuessingIsDelayed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := auth.NewGuard()
-		start, n := time.Now(), 0
+		start := time.Now()
+		n := 0
 		for time.Since(start) < time.Hour {
 			took, late := guess(t, g, "anna", addr(n)) // from different addresses
 			if late {
 				time.Sleep(time.Second)
 				continue
 			}
-			if n++; n <= 5 && took > 0 || took > 10*time.Second {
+			n++
+			if n <= 5 && took > 0 || took > 10*time.Second {
 				t.Fatalf("guess %d took %s", n, took)
 			}
 		}
 		if n > 800 {
 			t.Errorf("%d guesses at one account in an hour", n)
 		}
-		start, n = time.Now(), 0
+		start = time.Now()
+		n = 0
 		for time.Since(start) < time.Hour {
 			if _, late := guess(t, g, "user"+strconv.Itoa(n), addr(60000)); late { // for different accounts
 				time.Sleep(time.Second)
@@ -350,7 +354,8 @@ func TestOwnerIsNotLockedOut(t *testing.T) {
 func TestCodeGuessesAreDelayed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := auth.NewGuard()
-		start, n := time.Now(), 0
+		start := time.Now()
+		n := 0
 		for time.Since(start) < time.Hour {
 			a, err := g.BeginCodeAttempt(t.Context(), "U")
 			if err != nil {

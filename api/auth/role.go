@@ -80,7 +80,8 @@ func GroupRole(groups []string) (role Role, decided bool) {
 			r = Reader
 		}
 		if r > role {
-			role, decided = r, true
+			role = r
+			decided = true
 		}
 	}
 	return role, decided

@@ -28,7 +28,8 @@ func TOTPStep(secret []byte, code string, now time.Time) (step int64, ok bool) {
 	present := now.Unix() / int64(totpStep/time.Second)
 	for _, at := range []int64{present - 1, present, present + 1} {
 		if subtle.ConstantTimeCompare([]byte(totpCode(secret, at)), []byte(code)) == 1 {
-			step, ok = at, true
+			step = at
+			ok = true
 		}
 	}
 	return step, ok

@@ -25,7 +25,8 @@ func (c *Client) PinHost(ctx context.Context, params map[string]string) (map[str
 	if err != nil && model.CodeOf(err) != model.NotFound {
 		return nil, err
 	}
-	if params = maps.Clone(params); host.UUID != "" {
+	params = maps.Clone(params)
+	if host.UUID != "" {
 		params[pinnedHost] = host.UUID
 	}
 	return params, nil
@@ -63,7 +64,9 @@ func (c *Client) changesAfter(ctx context.Context, host map[string]string, after
 	}
 	var l spec.ChangeList
 	err = op.decode(a.body, &l)
-	if epoch, index := a.header.Get(spec.HeaderEpoch), a.header.Get(spec.HeaderIndex); epoch != "" && index != "" {
+	epoch := a.header.Get(spec.HeaderEpoch)
+	index := a.header.Get(spec.HeaderIndex)
+	if epoch != "" && index != "" {
 		next = epoch + "-" + index
 	}
 	return l.Items, len(l.ToCome) > 0, next, err
@@ -96,7 +99,8 @@ func (c *Client) WaitChanges(ctx context.Context, host map[string]string, after 
 			if !coming && !slices.ContainsFunc(last, model.ChangeView.Pending) {
 				return last, nil
 			}
-			at, news = next, next != "" && next != at
+			news = next != "" && next != at
+			at = next
 		}
 		if news {
 			continue

@@ -124,14 +124,19 @@ type response struct {
 // Trying returns a client like c whose writes are dry runs. It reports no warnings.
 func (c *Client) Trying() *Client {
 	out := *c
-	out.cfg.DryRun, out.cfg.Warn, out.rollout = true, nil, nil
+	out.cfg.DryRun = true
+	out.cfg.Warn = nil
+	out.rollout = nil
 	return &out
 }
 
 // Direct returns a client like c whose writes are no dry runs, have no plan and no waves, and are not tracked.
 func (c *Client) Direct() *Client {
 	out := *c
-	out.cfg.DryRun, out.cfg.Plan, out.cfg.Waves, out.rollout = false, "", nil, nil
+	out.cfg.DryRun = false
+	out.cfg.Plan = ""
+	out.cfg.Waves = nil
+	out.rollout = nil
 	return &out
 }
 
@@ -400,7 +405,8 @@ func decodeError(resp *http.Response, b []byte) error {
 		e.Messages = []string{fmt.Sprintf("%s responded with %s: %s", resp.Request.URL.Redacted(), resp.Status, hint)}
 		return e
 	}
-	if e.Messages = p.Error; p.Code != "" {
+	e.Messages = p.Error
+	if p.Code != "" {
 		e.Code = p.Code
 	}
 	return e

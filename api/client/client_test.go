@@ -96,7 +96,8 @@ func TestUnreachable(t *testing.T) {
 	if err := c.Call(t.Context(), show("x"), nil); !client.IsUnreachable(err) {
 		t.Errorf("nothing listens: %v", err)
 	}
-	secure, plain := httptest.NewTLSServer(http.NotFoundHandler()), httptest.NewServer(http.NotFoundHandler())
+	secure := httptest.NewTLSServer(http.NotFoundHandler())
+	plain := httptest.NewServer(http.NotFoundHandler())
 	defer secure.Close()
 	defer plain.Close()
 	late := secure.Client() // trusts the certificate, but has a wrong clock
@@ -190,7 +191,8 @@ func TestWaitChangesBlocks(t *testing.T) {
 			t.Errorf("asked again: %s", r.URL)
 			return
 		}
-		a, q := responses[n], r.URL.Query()
+		a := responses[n]
+		q := r.URL.Query()
 		n++
 		if q.Get("index") != a.index || q.Get("wait") != a.wait {
 			t.Errorf("question %d asks for index %q and wait %q", n, q.Get("index"), q.Get("wait"))

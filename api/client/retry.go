@@ -32,7 +32,9 @@ func worthRetrying(err error, responded bool) bool {
 
 // retry repeats a write with the same key until it gets a response, or for c.cfg.RetryFor.
 func (c *Client) retry(ctx context.Context, once func(key string) (response, error)) (response, error) {
-	key, began, pause := rand.Text(), time.Now(), firstPause
+	key := rand.Text()
+	began := time.Now()
+	pause := firstPause
 	for tried := false; ; tried = true {
 		a, err := once(key)
 		if err == nil || !worthRetrying(err, tried) || ctx.Err() != nil {

@@ -27,7 +27,8 @@ type trackedWrite struct {
 
 // TrackRollout returns a client like c, and the rollout of all its writes.
 func (c *Client) TrackRollout() (*Client, *Rollout) {
-	out, rollout := *c, &Rollout{c: c}
+	out := *c
+	rollout := &Rollout{c: c}
 	out.rollout = rollout
 	return &out, rollout
 }
@@ -89,8 +90,11 @@ func (f *Rollout) Progress(ctx context.Context) (model.RolloutProgress, error) {
 		if all.State == "" || all.State == model.RolloutSucceeded || one.State == model.RolloutStopped {
 			all.Rollout = one.Rollout
 		}
-		all.Processed, all.Failed, all.Pending = all.Processed+one.Processed, all.Failed+one.Failed, all.Pending+one.Pending
-		all.Failures, all.Waiting = append(all.Failures, one.Failures...), append(all.Waiting, one.Waiting...)
+		all.Processed = all.Processed + one.Processed
+		all.Failed = all.Failed + one.Failed
+		all.Pending = all.Pending + one.Pending
+		all.Failures = append(all.Failures, one.Failures...)
+		all.Waiting = append(all.Waiting, one.Waiting...)
 	}
 	return all, nil
 }
@@ -115,7 +119,8 @@ func (f *Rollout) Wait(ctx context.Context, interval time.Duration, report func(
 		now, err := f.Progress(ctx)
 		switch {
 		case err == nil:
-			if last = now; report != nil {
+			last = now
+			if report != nil {
 				report(now)
 			}
 			if now.Pending == 0 || now.State == model.RolloutStopped {

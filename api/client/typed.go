@@ -71,7 +71,8 @@ func (c *Client) request(name, level string, opts []Option, values ...any) *requ
 	r := &request{c: c, route: routes()[routeKey{name, level}], contentType: spec.MediaJSON}
 	r.op = Op{Name: name, Level: level, Params: map[string]string{}, Query: url.Values{}, header: http.Header{}}
 	for _, p := range r.route.PathParams() {
-		r.op.Params[p.Name], values = fmt.Sprint(values[0]), values[1:]
+		r.op.Params[p.Name] = fmt.Sprint(values[0])
+		values = values[1:]
 	}
 	for _, p := range r.route.Query {
 		if p.Required {
@@ -111,7 +112,8 @@ func (r *request) form(content []byte) *request {
 }
 
 func (r *request) stream(body io.Reader, size int64) *request {
-	r.reader, r.size = body, size
+	r.reader = body
+	r.size = size
 	return r
 }
 
@@ -162,7 +164,8 @@ func items[T any](ctx context.Context, r *request) (all []T, err error) {
 		if err != nil {
 			return nil, err
 		}
-		if all = append(all, page.Items...); page.Cursor == "" || r.op.Query.Has("limit") {
+		all = append(all, page.Items...)
+		if page.Cursor == "" || r.op.Query.Has("limit") {
 			return all, nil
 		}
 		r.op.Query.Set("cursor", page.Cursor)

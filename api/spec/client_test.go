@@ -72,11 +72,13 @@ func writeMethod(b *strings.Builder, r spec.Route) {
 		b.WriteString("// If there is nothing to do, the change is done and has no tasks.\n")
 	}
 	fmt.Fprintf(b, "//\n//\t%s %s\n", r.Method, r.OpenPath())
-	args, values := []string{"ctx context.Context"}, []string{fmt.Sprintf("%q, %q, opts", r.Name, r.Level)}
+	args := []string{"ctx context.Context"}
+	values := []string{fmt.Sprintf("%q, %q, opts", r.Name, r.Level)}
 	for _, p := range slices.Concat(r.PathParams(), r.Query) {
 		name := strings.NewReplacer("type", "collection", "chan", "channel", "ctx", "id").Replace(p.Name)
 		if p.Required {
-			args, values = append(args, name+" "+p.Type.String()), append(values, name)
+			args = append(args, name+" "+p.Type.String())
+			values = append(values, name)
 			continue
 		}
 		if !strings.HasSuffix(b.String(), ".\n") {
@@ -87,23 +89,31 @@ func writeMethod(b *strings.Builder, r spec.Route) {
 	request := "c.request(" + strings.Join(values, ", ") + ")"
 	switch {
 	case r.Body.Type != nil:
-		args, request = append(args, "body "+r.Body.Type.String()), request+".json(body)"
+		args = append(args, "body "+r.Body.Type.String())
+		request = request + ".json(body)"
 	case r.Body.Stream:
-		args, request = append(args, "body io.Reader, size int64"), request+".stream(body, size)"
+		args = append(args, "body io.Reader, size int64")
+		request = request + ".stream(body, size)"
 	case r.Body.Media == spec.MediaForm:
-		args, request = append(args, "content []byte"), request+".form(content)"
+		args = append(args, "content []byte")
+		request = request + ".form(content)"
 	}
-	results, call := "error", request+".run(ctx)"
+	results := "error"
+	call := request + ".run(ctx)"
 	switch c := r.Response; {
 	case c.List:
-		results, call = fmt.Sprintf("([]%s, error)", c.Type), fmt.Sprintf("items[%s](ctx, %s)", c.Type, request)
+		results = fmt.Sprintf("([]%s, error)", c.Type)
+		call = fmt.Sprintf("items[%s](ctx, %s)", c.Type, request)
 	case c.Type == reflect.TypeFor[spec.Done]():
 	case c.Type != nil:
-		results, call = fmt.Sprintf("(%s, error)", c.Type), fmt.Sprintf("result[%s](ctx, %s)", c.Type, request)
+		results = fmt.Sprintf("(%s, error)", c.Type)
+		call = fmt.Sprintf("result[%s](ctx, %s)", c.Type, request)
 	case c.Stream:
-		args, call = append(args, "w io.Writer"), request+".copyTo(ctx, w)"
+		args = append(args, "w io.Writer")
+		call = request + ".copyTo(ctx, w)"
 	case c.Media != "":
-		results, call = "([]byte, error)", "result[[]byte](ctx, "+request+")"
+		results = "([]byte, error)"
+		call = "result[[]byte](ctx, " + request + ")"
 	}
 	fmt.Fprintf(b, "func (c *Client) %s(%s, opts ...Option) %s {\n\treturn %s\n}\n", r.Func, strings.Join(args, ", "), results, call)
 }

@@ -90,7 +90,8 @@ func attributeRows(prefix string, schema *ordered.Object) (rows [][]string) {
 		}
 		rows = append(rows, []string{prefix + name, kind, fmt.Sprint(p.Get("description"))})
 		if items, ok := p.Get("items").(*ordered.Object); ok {
-			p, name = items, name+"[]"
+			p = items
+			name = name + "[]"
 		}
 		rows = append(rows, attributeRows(prefix+name+".", p)...)
 	}

@@ -118,7 +118,8 @@ func (c comments) schema(t *testing.T, typ reflect.Type, s *ordered.Object) *ord
 func (c comments) object(t *testing.T, typ reflect.Type, s *ordered.Object) {
 	t.Helper()
 	_, open := typ.FieldByName("preserved") // it keeps unknown fields, and says in comments what is required
-	properties, required := ordered.New(), []string{}
+	properties := ordered.New()
+	required := []string{}
 	for _, f := range c.fields(t, typ) {
 		meaning, needed := strings.CutSuffix(f.meaning, "; required")
 		if needed || !open && f.Tag.Get("json") == f.key {
@@ -160,7 +161,8 @@ func generateCollections(t *testing.T) (all []spec.Collection) {
 			List: model.ListOf(name), Example: []byte(example),
 		}
 		if doc.List == "" {
-			doc.List, doc.Place = "resources", (&model.Entry{Collection: name}).Placed()
+			doc.List = "resources"
+			doc.Place = (&model.Entry{Collection: name}).Placed()
 		}
 		s := ordered.New()
 		s.SetValueForKey("$schema", "https://json-schema.org/draft/2020-12/schema")

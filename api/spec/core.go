@@ -48,7 +48,8 @@ func coreOrganizations() []Row {
 
 // groupRows returns the routes for the groups of an organization, an environment or a host. prefix begins their names.
 func groupRows(owner, prefix, level string) []Row {
-	noun, group := capitalize(level), jsonOf[model.Group]()
+	noun := capitalize(level)
+	group := jsonOf[model.Group]()
 	return []Row{
 		{Name: prefix + "groups.list", Method: GET, Path: owner + "/groups/", Status: 200, Response: listOf[model.Group](),
 			Func: "List" + noun + "Groups", Doc: "returns the groups of the " + level + "."},
@@ -109,8 +110,10 @@ func coreHosts() []Row {
 
 func coreContexts() []Row {
 	contexts := typeRows("context", objects{create: []Param{libraryParam()}, remove: triggerParams(param[bool]("purge", "Also remove what uninstalling keeps by default."))})
-	contexts[1].Func, contexts[1].Doc = "InstallApplication", "installs an application on a host."
-	contexts[4].Func, contexts[4].Doc = "UninstallApplication", "uninstalls an application from a host."
+	contexts[1].Func = "InstallApplication"
+	contexts[1].Doc = "installs an application on a host."
+	contexts[4].Func = "UninstallApplication"
+	contexts[4].Doc = "uninstalls an application from a host."
 	return slices.Concat(contexts, []Row{
 		{Name: "host.platform.show", Method: GET, Path: "{H}/platform/", Status: 200, Response: jsonOf[model.PlatformContext](),
 			Query: secretParams(),

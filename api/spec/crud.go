@@ -23,7 +23,8 @@ type objects struct {
 
 // rows returns the routes of the collection.
 func (o objects) rows() []Row {
-	one, doc := o.collection+"{"+o.param+"}", Content{Type: o.doc}
+	one := o.collection + "{" + o.param + "}"
+	doc := Content{Type: o.doc}
 	rows := []Row{
 		{Name: o.route + ".list", Method: GET, Path: o.collection, Status: 200, Query: secretParams(o.list...), Response: Content{Type: o.doc, List: true},
 			Func: "List" + o.noun + "s", Doc: "returns every " + o.title + " that the caller may see."},
@@ -51,8 +52,12 @@ func (o objects) rows() []Row {
 // typeRows returns the routes of an object type. o has what does not follow from the type.
 func typeRows(name string, o objects) []Row {
 	t, _ := model.TypeNamed(name)
-	o.collection, o.route, o.param, o.doc = pathOf(t), t.Route, t.Param, documentType(t)
-	o.noun, o.title = o.doc.Name(), t.Title
+	o.collection = pathOf(t)
+	o.route = t.Route
+	o.param = t.Param
+	o.doc = documentType(t)
+	o.noun = o.doc.Name()
+	o.title = t.Title
 	rows := o.rows()
 	if len(t.Secrets) > 0 {
 		rows[3].Query = append(rows[3].Query, obfuscateParam())

@@ -21,7 +21,8 @@ import (
 
 // TestDescriptionsAreInSync checks descriptions.json, which brings the comments and constants of the types into the OpenAPI document.
 func TestDescriptionsAreInSync(t *testing.T) {
-	source, used := readDescriptions(t), map[string]bool{}
+	source := readDescriptions(t)
+	used := map[string]bool{}
 	for _, typ := range spec.WireTypes() {
 		used[spec.TypeKey(typ)] = true
 		for f := range typ.Fields() {
@@ -74,7 +75,8 @@ func describe(all map[string]spec.TypeDescription, pkg string, decl *ast.GenDecl
 		switch s := s.(type) {
 		case *ast.TypeSpec:
 			d := all[pkg+"."+s.Name.Name]
-			d.Doc, d.Fields = sentence(s.Name.Name, decl.Doc), map[string]string{}
+			d.Doc = sentence(s.Name.Name, decl.Doc)
+			d.Fields = map[string]string{}
 			if fields, ok := s.Type.(*ast.StructType); ok {
 				for _, f := range fields.Fields.List {
 					comment := f.Comment

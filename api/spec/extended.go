@@ -82,7 +82,9 @@ func extendedOrchestrations() []Row {
 
 // runRows returns the routes for the runs of a pipeline or orchestration, whose document is T.
 func runRows[T any](collection, route, of string) []Row {
-	one, noun, doc := collection+"{ctx}", reflect.TypeFor[T]().Name(), jsonOf[T]()
+	one := collection + "{ctx}"
+	noun := reflect.TypeFor[T]().Name()
+	doc := jsonOf[T]()
 	return []Row{
 		{Name: route + ".list", Method: GET, Path: collection, Status: 200, Response: listOf[T](),
 			Func: "List" + noun + "s", Doc: "returns the last 100 runs of " + of + ", the newest first."},

@@ -34,28 +34,33 @@ func TestApplicationFieldsAreInSync(t *testing.T) {
 func fieldTables(t *testing.T) string {
 	t.Helper()
 	var b strings.Builder
-	c, top := readComments(t), reflect.TypeFor[model.Application]()
+	c := readComments(t)
+	top := reflect.TypeFor[model.Application]()
 	titles := map[reflect.Type]string{top: "The application"}
 	for todo := []reflect.Type{top}; len(todo) > 0; todo = todo[1:] {
 		fmt.Fprintf(&b, "\n## %s\n\n| field | type | default | meaning |\n|---|---|---|---|\n", titles[todo[0]])
 		for _, f := range c.fields(t, todo[0]) {
 			meaning, standard, _ := strings.Cut(f.meaning, "; default ")
 			if before, ok := strings.CutSuffix(meaning, "; required"); ok {
-				meaning, standard = before, "required"
+				meaning = before
+				standard = "required"
 			}
-			element, plain := f.Type, ""
+			element := f.Type
+			plain := ""
 			switch {
 			case element == reflect.TypeFor[json.RawMessage]():
 				plain = "any"
 			case element.Kind() == reflect.Slice:
-				element, plain = element.Elem(), "list of "
+				element = element.Elem()
+				plain = "list of "
 			case element.Kind() == reflect.Pointer:
 				element = element.Elem()
 			}
 			plain += map[reflect.Kind]string{reflect.String: "string", reflect.Bool: "true or false", reflect.Int: "number", reflect.Map: "object"}[element.Kind()]
 			if element.Kind() == reflect.Struct {
 				if titles[element] == "" {
-					titles[element], todo = "`"+f.key+"`", append(todo, element)
+					titles[element] = "`" + f.key + "`"
+					todo = append(todo, element)
 				}
 				plain += "[object](#" + strings.ToLower(strings.Trim(titles[element], "`")) + ")"
 			}

@@ -24,12 +24,14 @@ func OpenAPI() ([]byte, error) {
 	if err := json.Unmarshal(descriptionsJSON, &s.described); err != nil {
 		return nil, fmt.Errorf("read the descriptions of types: %w", err)
 	}
-	paths, common := map[string]jsonObject{}, headerParameters()
+	paths := map[string]jsonObject{}
+	common := headerParameters()
 	for _, r := range Routes() {
 		if !r.Built() {
 			continue
 		}
-		path, method := r.OpenPath(), strings.ToLower(r.Method)
+		path := r.OpenPath()
+		method := strings.ToLower(r.Method)
 		if paths[path] == nil {
 			paths[path] = jsonObject{}
 		}
@@ -127,7 +129,8 @@ func parameters(r Route, common map[string]jsonObject) []jsonObject {
 		all = append(all, p.openAPI("path"))
 	}
 	for _, p := range r.Params() {
-		key, object := p.Name, p.openAPI("query")
+		key := p.Name
+		object := p.openAPI("query")
 		if r.HasQuery(p.Name) {
 			all = append(all, object)
 			continue
@@ -135,7 +138,8 @@ func parameters(r Route, common map[string]jsonObject) []jsonObject {
 		if p.Name == "wait" && r.Method != GET {
 			key = "waitChanges"
 		}
-		common[key], all = object, append(all, refTo("parameters", key))
+		common[key] = object
+		all = append(all, refTo("parameters", key))
 	}
 	headers := []string{"requestId"}
 	if !r.Public && (r.Method == GET || r.Method == PUT) {

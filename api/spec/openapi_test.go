@@ -71,7 +71,8 @@ func readDocument(t *testing.T) (doc document) {
 }
 
 func TestOpenAPIHasExactlyTheBuiltRoutes(t *testing.T) {
-	doc, built := readDocument(t), 0
+	doc := readDocument(t)
+	built := 0
 	for _, r := range spec.Routes() {
 		op, listed := doc.Paths[r.OpenPath()][strings.ToLower(r.Method)]
 		if listed != r.Built() {
@@ -80,7 +81,8 @@ func TestOpenAPIHasExactlyTheBuiltRoutes(t *testing.T) {
 		if !r.Built() {
 			continue
 		}
-		if built++; op.Responses[fmt.Sprint(r.Status)] == nil || len(op.Responses) < 5 || (op.Security != nil) != r.Public {
+		built++
+		if op.Responses[fmt.Sprint(r.Status)] == nil || len(op.Responses) < 5 || (op.Security != nil) != r.Public {
 			t.Errorf("%s %s has the responses %v and the security %v", r.Method, r.Pattern, op.Responses, op.Security)
 		}
 	}
@@ -90,7 +92,8 @@ func TestOpenAPIHasExactlyTheBuiltRoutes(t *testing.T) {
 }
 
 func TestOperationsAndParametersHaveDescriptions(t *testing.T) {
-	doc, ids := readDocument(t), map[string]bool{}
+	doc := readDocument(t)
+	ids := map[string]bool{}
 	for path, ops := range doc.Paths {
 		for method, op := range ops {
 			if ids[op.OperationID] || !strings.HasSuffix(op.Description, ".") || strings.Contains(op.Description, "{") {

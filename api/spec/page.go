@@ -24,7 +24,8 @@ func (l List[T]) Page(after string, limit int) (page any, last string, more bool
 		}
 	}
 	slices.SortStableFunc(rest, func(a, b placed) int { return cmp.Compare(a.place, b.place) })
-	if more = len(rest) > limit; more {
+	more = len(rest) > limit
+	if more {
 		rest = rest[:limit]
 		last = rest[limit-1].place
 	}
@@ -60,7 +61,8 @@ func SortKey(item any) string {
 	}
 	place := ""
 	for _, name := range identifiers() {
-		if place = sortable(v, name); place != "" {
+		place = sortable(v, name)
+		if place != "" {
 			break
 		}
 	}

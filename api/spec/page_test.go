@@ -21,7 +21,9 @@ func TestPlacesDiffer(t *testing.T) {
 		"users":         {model.User{Username: "a"}, model.User{Username: "b"}},
 		"pointers also": {&model.Host{Name: "a"}, &model.Host{Name: "b"}},
 	} {
-		if a, b := spec.SortKey(two[0]), spec.SortKey(two[1]); a == "" || a >= b {
+		a := spec.SortKey(two[0])
+		b := spec.SortKey(two[1])
+		if a == "" || a >= b {
 			t.Errorf("%s: %q and %q", name, a, b)
 		}
 	}

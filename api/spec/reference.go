@@ -16,7 +16,8 @@ func Reference() string {
 		"returns a Plan with status 200, and changes nothing (contract section 7.8).\n\n" +
 		"[openapi.json](openapi.json) describes each parameter and field. It omits [the routes that are not built](compatibility.md#what-is-not-built-of-comodit), which respond with 501.\n" +
 		"The Go methods are those of `api/client`.\n\n")
-	built, planned := map[Part]int{}, map[Part]int{}
+	built := map[Part]int{}
+	planned := map[Part]int{}
 	for _, r := range Routes() {
 		if r.Built() {
 			built[r.Part]++

@@ -106,7 +106,8 @@ func (f field) readOnly() bool {
 // Handlers need no name.
 func (s *schemas) object(t reflect.Type, input bool) jsonObject {
 	_, preserves := t.FieldByName("preserved")
-	properties, required := jsonObject{}, []string{}
+	properties := jsonObject{}
+	required := []string{}
 	for _, f := range fieldsOf(t) {
 		properties[f.name] = s.property(f, input, preserves)
 		if _, isPart := t.FieldByName("When"); isPart && preserves || t == reflect.TypeFor[model.Risky]() {
@@ -124,7 +125,8 @@ func (s *schemas) object(t reflect.Type, input bool) jsonObject {
 		out["type"] = []string{"object", "null"}
 		return out
 	}
-	if out["required"] = required; !preserves {
+	out["required"] = required
+	if !preserves {
 		out["additionalProperties"] = false
 	}
 	return out

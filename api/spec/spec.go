@@ -120,7 +120,8 @@ func (r Row) at(level string) Row {
 	}
 	if level != "" {
 		t, _ := model.TypeNamed(level)
-		r.Func, r.Doc = strings.ReplaceAll(r.Func, "{Level}", documentType(t).Name()), strings.ReplaceAll(r.Doc, "{level}", t.Title)
+		r.Func = strings.ReplaceAll(r.Func, "{Level}", documentType(t).Name())
+		r.Doc = strings.ReplaceAll(r.Doc, "{level}", t.Title)
 	}
 	return r
 }

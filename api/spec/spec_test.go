@@ -24,7 +24,8 @@ func contractRows(t *testing.T) []contractRow {
 	}
 	row := regexp.MustCompile("^\\| [^|]* \\| (GET|POST|PUT|DELETE) \\| `([^`]+)` \\|")
 	var rows []contractRow
-	part, section := "", ""
+	part := ""
+	section := ""
 	for line := range strings.SplitSeq(string(b), "\n") {
 		switch {
 		case strings.HasPrefix(line, "## 2.1"):

@@ -29,7 +29,8 @@ func (i *importer) fileContent(ctx context.Context, of *folder, name string, f *
 		i.batch = append(i.batch, step{f.Name, func(tx *state.Tx) error {
 			return orchestrate.PutFileContents(tx, i.orgID, of.id, func(yield func(string, []byte) bool) {
 				for _, u := range i.uploads[of] {
-					if i.at = u.file.Name; !yield(u.name, u.file.Content) {
+					i.at = u.file.Name
+					if !yield(u.name, u.file.Content) {
 						return
 					}
 				}

@@ -47,7 +47,8 @@ func Export(ctx context.Context, view *state.View, orgID string, seal Seal, w io
 		if err != nil {
 			return fmt.Errorf("seal the secrets: %w", err)
 		}
-		e.secrets, manifest.Sealed = false, true
+		e.secrets = false
+		manifest.Sealed = true
 	}
 	return e.write(w, manifest, archive.File{Name: archive.SecretsFile, Content: sealed.Bytes()})
 }

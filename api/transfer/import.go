@@ -143,7 +143,8 @@ func (i *importer) run(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		i.res.Organization, i.res.UUID = row.Name, row.ID
+		i.res.Organization = row.Name
+		i.res.UUID = row.ID
 		if i.o.Done == nil {
 			return nil
 		}
@@ -160,11 +161,12 @@ func (i *importer) update(ctx context.Context, fn func(tx *state.Tx) error) erro
 
 func (i *importer) drop(ctx context.Context) error {
 	for more := true; more; {
-		if err := i.update(ctx, func(tx *state.Tx) error {
+		err := i.update(ctx, func(tx *state.Tx) error {
 			var err error
 			more, err = orchestrate.DeleteImport(tx, i.orgID)
 			return err
-		}); err != nil {
+		})
+		if err != nil {
 			return err
 		}
 	}
@@ -339,7 +341,8 @@ func (i *importer) begin(ctx context.Context, this *folder, text []byte) error {
 			i.at = "" // the error concerns the name, which may not be the archive's
 			return err
 		}
-		i.orgID, this.id = row.ID, row.ID
+		i.orgID = row.ID
+		this.id = row.ID
 		return nil
 	})
 }
@@ -369,7 +372,8 @@ func (i *importer) groups(ctx context.Context, in *folder, f *archive.File) erro
 	i.res.Imported["group"] += len(members)
 	return i.add(ctx, f.Name, len(f.Content), func(tx *state.Tx) error {
 		for group, names := range members {
-			users, known := []model.User{}, false
+			users := []model.User{}
+			known := false
 			for _, name := range names {
 				users = append(users, model.User{Username: name})
 				_, err := account.UserByName(tx, name)
@@ -408,7 +412,8 @@ func (i *importer) quota(ctx context.Context, f *archive.File) error {
 
 // leaveOut records a secret that has to be set again.
 func (i *importer) leaveOut(what string) {
-	if i.res.LeftOutCount++; len(i.res.LeftOut) < maxLeftOut {
+	i.res.LeftOutCount++
+	if len(i.res.LeftOut) < maxLeftOut {
 		i.res.LeftOut = append(i.res.LeftOut, strings.TrimSpace(what))
 	}
 }
@@ -432,7 +437,8 @@ func (i *importer) grow(ctx context.Context, size int) error {
 func (i *importer) flush(ctx context.Context) error {
 	defer clear(i.uploads)
 	batch := i.batch
-	i.batch, i.bytes = nil, 0
+	i.batch = nil
+	i.bytes = 0
 	return i.commit(ctx, batch)
 }
 

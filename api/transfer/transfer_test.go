@@ -100,12 +100,13 @@ func (c *testStore) imports(file io.Reader) (spec.ImportResult, error) {
 func (c *testStore) rows() map[string]int {
 	c.t.Helper()
 	out := map[string]int{}
-	if err := state.Rows(c.db.Local(), func(r state.RawRow) error {
+	err := state.Rows(c.db.Local(), func(r state.RawRow) error {
 		if !strings.HasPrefix(r.Table, "_") {
 			out[r.Table]++
 		}
 		return nil
-	}); err != nil {
+	})
+	if err != nil {
 		c.t.Fatal(err)
 	}
 	return out
@@ -275,7 +276,8 @@ func TestEveryTypeCanBeTransferred(t *testing.T) {
 // Jobs do not run while their organization is being imported.
 func TestJobsOfAnImportWait(t *testing.T) {
 	c := newTestStore(t)
-	id, job := "", ""
+	id := ""
+	job := ""
 	c.update(func(tx *state.Tx) error {
 		o, err := orchestrate.BeginImport(tx, model.Organization{Name: "acme"}, "admin")
 		if err != nil {
@@ -337,7 +339,8 @@ func TestImportIsInvisibleUntilItsEnd(t *testing.T) {
 		c := newTestStore(t)
 		before := c.rows()
 		g := &gate{Reader: bytes.NewReader(file), at: len(file) * 3 / 4, closed: make(chan struct{}), open: make(chan struct{}), err: broken}
-		stopped, done := g.closed, make(chan error, 1)
+		stopped := g.closed
+		done := make(chan error, 1)
 		go func() { _, err := c.imports(g); done <- err }()
 		select {
 		case <-stopped:

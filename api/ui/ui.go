@@ -78,7 +78,8 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "there is nothing at this path: the web interface is at /, the API below /api, and the probes are /livez and /readyz", http.StatusNotFound)
 		return
 	default:
-		if found = b.files[strings.TrimPrefix(r.URL.Path, b.base)]; found != nil {
+		found = b.files[strings.TrimPrefix(r.URL.Path, b.base)]
+		if found != nil {
 			header.Set("Cache-Control", "public, max-age=31536000, immutable")
 		}
 	}

@@ -18,7 +18,8 @@ import (
 )
 
 func get(h http.Handler, target, encoding string) *httptest.ResponseRecorder {
-	w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, target, nil)
+	w := httptest.NewRecorder()
+	r := httptest.NewRequest(http.MethodGet, target, nil)
 	r.Header.Set("Accept-Encoding", encoding)
 	h.ServeHTTP(w, r)
 	return w
@@ -34,7 +35,8 @@ func sources(t *testing.T) *bundle {
 }
 
 func TestOnlyFilesOfThisVersionAreCached(t *testing.T) {
-	h, base := Handler(""), sources(t).base
+	h := Handler("")
+	base := sources(t).base
 	for target, want := range map[string]string{
 		"/":                              "200 no-store",
 		"/o/acme/hosts":                  "200 no-store",
@@ -57,7 +59,8 @@ func TestOnlyPagesWithTerminalAllowInlineStyles(t *testing.T) {
 		"/o/acme/terminal/Prod/web1": true, "/o/acme/sessions/3f9a": true,
 		"/o/acme/sessions": false, "/o/acme/sessions/": false, "/o/terminal/hosts/Prod/web1": false, "/o/a%2Fterminal%2Fb/hosts": false,
 	} {
-		rest, relaxed := policy, get(h, target, "").Header().Get("Content-Security-Policy")
+		rest := policy
+		relaxed := get(h, target, "").Header().Get("Content-Security-Policy")
 		if want {
 			rest = strings.Replace(policy, "; img-src", " 'unsafe-inline'; img-src", 1)
 		}

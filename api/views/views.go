@@ -98,7 +98,9 @@ func (r Runner) Run(ctx context.Context, job Job, documents iter.Seq[Document]) 
 func (r Runner) execute(ctx context.Context, job Job, documents iter.Seq[Document]) (printed []byte, err error) {
 	var stdout bytes.Buffer
 	cmd := exec.CommandContext(ctx, r.Command[0], r.Command[1:]...)
-	cmd.Env, cmd.Dir, cmd.Stdout = []string{"GOMAXPROCS=1", "GOTRACEBACK=none", "TZ=UTC"}, "/", &stdout
+	cmd.Env = []string{"GOMAXPROCS=1", "GOTRACEBACK=none", "TZ=UTC"}
+	cmd.Dir = "/"
+	cmd.Stdout = &stdout
 	stdin, err := cmd.StdinPipe()
 	if err != nil {
 		return nil, err

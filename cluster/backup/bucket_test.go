@@ -10,7 +10,9 @@ import (
 )
 
 func TestOnlyOwnOlderBackupsExpire(t *testing.T) {
-	rotated, active, own := seal.NewKey(), seal.NewKey(), &seal.Keyring{}
+	rotated := seal.NewKey()
+	active := seal.NewKey()
+	own := &seal.Keyring{}
 	own.Add(rotated, active)
 	at := func(hour int, cluster string, k *seal.Key) Object {
 		return newObject(cluster, time.Date(2026, 1, 1, hour, 0, 0, 0, time.UTC), k.ID())

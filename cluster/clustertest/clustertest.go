@@ -61,7 +61,8 @@ func WithConfig(edit func(i int, c *cluster.Config)) Option {
 // pause for a moment.
 func StableLeader() Option {
 	return WithConfig(func(_ int, c *cluster.Config) {
-		c.Timing.Heartbeat, c.Timing.LeaderLease = 1500*time.Millisecond, time.Second
+		c.Timing.Heartbeat = 1500 * time.Millisecond
+		c.Timing.LeaderLease = time.Second
 	})
 }
 
@@ -73,7 +74,10 @@ func LongAttempts() Option {
 // WithStore sets the store of the raft logs; see cluster.Config. It makes the files of storage.WAL small, so
 // that there are many.
 func WithStore(store string) Option {
-	return WithConfig(func(_ int, c *cluster.Config) { c.RaftStore, c.Timing.SegmentBytes = store, 16<<10 })
+	return WithConfig(func(_ int, c *cluster.Config) {
+		c.RaftStore = store
+		c.Timing.SegmentBytes = 16 << 10
+	})
 }
 
 // Together gives all nodes the same arguments at every start: the number and addresses of the first nodes, and a secret.
@@ -170,7 +174,9 @@ func (c *Cluster) start(i int) {
 	cfg.Transport.Dial = c.net.dialer(i)
 	cfg.BeforeWrite = m.write
 	cfg.Now = func() time.Time { return time.Now().Add(time.Duration(m.clockOffset.Load())) }
-	cfg.Timing.Heartbeat, cfg.Timing.LeaderLease = 400*time.Millisecond, 300*time.Millisecond // for busy machines
+	// For busy machines.
+	cfg.Timing.Heartbeat = 400 * time.Millisecond
+	cfg.Timing.LeaderLease = 300 * time.Millisecond
 	cfg.Timing.Reconcile = 500 * time.Millisecond
 	cfg.Autopilot.Stabilization = 100 * time.Millisecond
 	cfg.Timing.BufferBytes, _ = strconv.Atoi(os.Getenv("MUSTER_TEST_BUFFER")) // 0 is the default
@@ -289,7 +295,8 @@ func (c *Cluster) LeaderIndex() int {
 		var term uint64
 		for i := range c.nodes {
 			if n := c.Node(i); n != nil && n.IsLeader() && n.Store().Term() > term {
-				leader, term = i, n.Store().Term()
+				leader = i
+				term = n.Store().Term()
 			}
 		}
 		return leader >= 0

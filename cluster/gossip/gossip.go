@@ -90,15 +90,20 @@ func Start(cfg Config) (*Gossip, error) {
 		if err != nil {
 			return nil, fmt.Errorf("advertised gossip address %q: %w", cfg.Advertise, err)
 		}
-		mc.AdvertiseAddr, mc.AdvertisePort = ip.String(), port
+		mc.AdvertiseAddr = ip.String()
+		mc.AdvertisePort = port
 	}
 	if g.keys, err = memberlist.NewKeyring(nil, cfg.Key); err != nil {
 		return nil, fmt.Errorf("the gossip key: %w", err)
 	}
-	mc.Name, mc.Keyring, mc.Label = cfg.Name, g.keys, cfg.Meta.Cluster
-	mc.Events, mc.Delegate = g, g
+	mc.Name = cfg.Name
+	mc.Keyring = g.keys
+	mc.Label = cfg.Meta.Cluster
+	mc.Events = g
+	mc.Delegate = g
 	mc.DeadNodeReclaimTime = time.Second // otherwise a node that returns with another address is refused forever
-	mc.LogOutput, mc.Logger = nil, log.New(g, "", 0)
+	mc.LogOutput = nil
+	mc.Logger = log.New(g, "", 0)
 	if g.list, err = memberlist.Create(mc); err != nil {
 		return nil, fmt.Errorf("opening the gossip port %s: %w", cfg.Bind, err)
 	}

@@ -165,7 +165,8 @@ func Open(o Options) (*Storage, error) {
 	if l.mark, err = openEndMark(filepath.Join(o.Dir, "last")); err == nil {
 		err = l.check()
 	}
-	if snapshots.lastIndex = store.LastIndex; err == nil {
+	snapshots.lastIndex = store.LastIndex
+	if err == nil {
 		err = l.deleteReplaced()
 	}
 	if err == nil {
@@ -293,10 +294,13 @@ func (l *Log) StoreLogs(entries []*raft.Log) error {
 		return err
 	}
 	size := 0
-	copies, summed, sums := make([]raft.Log, len(entries)), make([]*raft.Log, len(entries)), make([]byte, 4*len(entries))
+	copies := make([]raft.Log, len(entries))
+	summed := make([]*raft.Log, len(entries))
+	sums := make([]byte, 4*len(entries))
 	for i, e := range entries { // copied, since raft also uses the entries for replication
 		size += len(e.Data)
-		copies[i], summed[i] = *e, &copies[i]
+		summed[i] = &copies[i]
+		copies[i] = *e
 		copies[i].Extensions = sums[4*i : 4*i+4]
 		binary.BigEndian.PutUint32(copies[i].Extensions, entrySum(e))
 	}

@@ -70,7 +70,8 @@ func (k *sink) CheckpointDir() string { return filepath.Join(k.dir, checkpointDi
 func (k *sink) Write(p []byte) (int, error) {
 	k.meta.Sum = crc32.Update(k.meta.Sum, castagnoli, p)
 	n, err := k.out.Write(p)
-	if k.meta.Size += int64(n); err != nil {
+	k.meta.Size += int64(n)
+	if err != nil {
 		return n, fmt.Errorf("writing a snapshot: %w", err)
 	}
 	if now := k.meta.Size - int64(k.out.Buffered()); now-k.flushed >= flushEvery {
@@ -120,7 +121,8 @@ func (s *Snapshots) deleteOld() error {
 		keep = 1
 	}
 	for _, old := range metas[keep:] {
-		if path := filepath.Join(s.dir, old.ID); s.readers[old.ID] == 0 {
+		path := filepath.Join(s.dir, old.ID)
+		if s.readers[old.ID] == 0 {
 			err = errors.Join(err, os.Rename(path, path+tmpSuffix), os.RemoveAll(path+tmpSuffix)) // renamed first, so that it is never seen incomplete
 		}
 	}
@@ -148,7 +150,8 @@ func (k *sink) finish() error {
 	if err = errors.Join(err, k.file.Close()); err != nil {
 		return err
 	}
-	if k.meta.Checkpoint = k.meta.Size == 0; k.meta.Checkpoint {
+	k.meta.Checkpoint = k.meta.Size == 0
+	if k.meta.Checkpoint {
 		if k.meta.Size, err = DirBytes(k.CheckpointDir()); err != nil {
 			return err
 		}

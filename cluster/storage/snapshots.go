@@ -221,7 +221,8 @@ func (s *Snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 func (s *Snapshots) release(id string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.readers[id]--; s.readers[id] == 0 {
+	s.readers[id]--
+	if s.readers[id] == 0 {
 		delete(s.readers, id)
 	}
 }

@@ -20,7 +20,9 @@ func (m *Mux) dialEither(ctx context.Context, addr, node, direct string, k Kind)
 		conn net.Conn
 		err  error
 	}
-	results, returned, nameFailed := make(chan result), make(chan struct{}), make(chan struct{})
+	results := make(chan result)
+	returned := make(chan struct{})
+	nameFailed := make(chan struct{})
 	defer close(returned)
 	report := func(r result) {
 		select {

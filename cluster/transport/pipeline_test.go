@@ -20,7 +20,8 @@ type written struct {
 type answered struct{ raft.AppendFuture }
 
 func (w *written) AppendEntries(args *raft.AppendEntriesRequest, _ *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
-	w.sent, w.at = append(w.sent, *args), append(w.at, time.Now())
+	w.sent = append(w.sent, *args)
+	w.at = append(w.at, time.Now())
 	return answered{}, nil
 }
 
@@ -76,7 +77,8 @@ func TestIdleLeaderSendsFewMessages(t *testing.T) {
 		if n := len(wire.sent); n < 15 || n > 21 {
 			t.Errorf("an idle second: %d messages, want one in %s", n, idleInterval)
 		}
-		wire.sent, wire.at = nil, nil
+		wire.sent = nil
+		wire.at = nil
 
 		// An entry that arrives while the sender waits is sent at once, and so is its commit.
 		var wrote time.Time

@@ -143,7 +143,8 @@ func (t *RaftTransport) InstallSnapshot(id raft.ServerID, target raft.ServerAddr
 	data io.Reader) error {
 	if c, ok := data.(interface{ CheckpointDir() string }); ok {
 		before := t.heartbeatsOf(id)
-		if t.waitForPeer(id, args.Term, before, time.After(rpcTimeout)); t.heartbeatsOf(id) == before {
+		t.waitForPeer(id, args.Term, before, time.After(rpcTimeout))
+		if t.heartbeatsOf(id) == before {
 			return fmt.Errorf("%s does not answer", id)
 		}
 		stream, size, err := t.opt.StreamCheckpoint(c.CheckpointDir())
@@ -151,7 +152,8 @@ func (t *RaftTransport) InstallSnapshot(id raft.ServerID, target raft.ServerAddr
 			return err
 		}
 		defer stream.Close() //nolint:errcheck // read only
-		args.Size, data = size, stream
+		args.Size = size
+		data = stream
 	}
 	t.setLoading(id, time.Now().Add(loadFactor*rpcTimeout*time.Duration(1+args.Size/timeoutScale)))
 	defer t.setLoading(id, time.Time{})
@@ -272,7 +274,9 @@ func (p *pipeline) AppendEntries(args *raft.AppendEntriesRequest, resp *raft.App
 		return nil, errStalled
 	}
 	f, err := p.AppendPipeline.AppendEntries(args, resp)
-	p.last, p.sent, p.resp = next, time.Now(), f
+	p.last = next
+	p.sent = time.Now()
+	p.resp = f
 	return f, err
 }
 

@@ -259,7 +259,8 @@ func (m *Mux) Dial(ctx context.Context, addr string, k Kind) (net.Conn, error) {
 
 // dialNode dials with this node's certificate, and remembers the connection for Reauthorize.
 func (m *Mux) dialNode(ctx context.Context, addr string, k Kind, opt Options) (net.Conn, error) {
-	plain, connect := &dialedConn{mux: m}, opt.Dial
+	plain := &dialedConn{mux: m}
+	connect := opt.Dial
 	opt.Dial = func(ctx context.Context, addr string) (_ net.Conn, err error) {
 		plain.Conn, err = connect(ctx, addr)
 		return plain, err
@@ -373,7 +374,8 @@ func (m *Mux) authorize(c *acceptedConn) error {
 // the accepted ones that Options.AuthorizeInbound now refuses.
 func (m *Mux) Reauthorize() {
 	m.mu.Lock()
-	open, dialed := slices.Collect(maps.Keys(m.open)), maps.Clone(m.dialed)
+	open := slices.Collect(maps.Keys(m.open))
+	dialed := maps.Clone(m.dialed)
 	m.mu.Unlock()
 	for c, verified := range dialed {
 		if !m.id.Trusts(verified) {

@@ -19,7 +19,8 @@ import (
 
 func TestConnectionsReachListenerOfTheirKind(t *testing.T) {
 	ca := authority(t)
-	a, b := node(t, ca, "alfa", transport.Options{}), node(t, ca, "bravo", transport.Options{})
+	a := node(t, ca, "alfa", transport.Options{})
+	b := node(t, ca, "bravo", transport.Options{})
 	for _, k := range []transport.Kind{transport.Raft, transport.Forward, transport.Hub, transport.Join} {
 		c, err := a.Dial(t.Context(), b.Addr().String(), k)
 		if err != nil {
@@ -52,13 +53,16 @@ func TestNodeIsDisconnectedWhenItsLastConnectionOfKindCloses(t *testing.T) {
 		}
 		return s
 	}
-	first, second := accept("bravo", transport.Raft), accept("bravo", transport.Raft)
+	first := accept("bravo", transport.Raft)
+	second := accept("bravo", transport.Raft)
 	accept("bravo", transport.Forward)
 	accept("charlie", transport.Raft)
-	if _ = first.Close(); len(disconnected) != 0 {
+	_ = first.Close()
+	if len(disconnected) != 0 {
 		t.Fatal("a node with an open connection counts as disconnected")
 	}
-	if _ = second.Close(); len(disconnected) != 1 || <-disconnected != "bravo" {
+	_ = second.Close()
+	if len(disconnected) != 1 || <-disconnected != "bravo" {
 		t.Error("the end of the last connection was not reported")
 	}
 }
@@ -163,7 +167,8 @@ func TestRaftTransportKeepsPreVote(t *testing.T) {
 
 func TestCloseClosesConnections(t *testing.T) {
 	ca := authority(t)
-	a, b := node(t, ca, "alfa", transport.Options{}), node(t, ca, "bravo", transport.Options{})
+	a := node(t, ca, "alfa", transport.Options{})
+	b := node(t, ca, "bravo", transport.Options{})
 	c, err := a.Dial(t.Context(), b.Addr().String(), transport.Hub)
 	if err != nil {
 		t.Fatal(err)
@@ -252,7 +257,9 @@ func node(t testing.TB, ca *pki.Authority, name string, opt transport.Options) *
 // The address of a member may belong to another one later. Its vote must not count as that member's.
 func TestRaftTransportRefusesOtherNodesAtAMembersAddress(t *testing.T) {
 	ca := authority(t)
-	a, b, c := node(t, ca, "alfa", transport.Options{}), node(t, ca, "bravo", transport.Options{}), node(t, ca, "charlie", transport.Options{})
+	a := node(t, ca, "alfa", transport.Options{})
+	b := node(t, ca, "bravo", transport.Options{})
+	c := node(t, ca, "charlie", transport.Options{})
 	at := map[raft.ServerID][]string{"bravo/1": {c.Addr().String(), b.Addr().String()}, "delta/1": {c.Addr().String()}, "bravo/0": {b.Addr().String()}}
 	tr := transport.NewRaft(a, transport.RaftOptions{
 		Advertise: "alfa.example:8001", Log: hclog.NewNullLogger(), Locate: func(id raft.ServerID) []string { return at[id] },
@@ -270,7 +277,8 @@ func TestRaftTransportRefusesOtherNodesAtAMembersAddress(t *testing.T) {
 		{"bravo/1", ""}, {"delta/1", "is the address of charlie/1, not of delta/1"}, {"bravo/0", "of bravo/1, not of bravo/0"}, {"bravo/2", "is no member"},
 	} {
 		var vote raft.RequestVoteResponse
-		id, want := raft.ServerID(c[0]), c[1]
+		id := raft.ServerID(c[0])
+		want := c[1]
 		err := tr.RequestVote(id, raft.ServerAddress(b.Addr().String()), &raft.RequestVoteRequest{}, &vote)
 		if vote.Granted != (want == "") || want != "" && (err == nil || !strings.Contains(err.Error(), want)) {
 			t.Errorf("%s: granted %t, %v", id, vote.Granted, err)

@@ -77,7 +77,8 @@ func parseApply(name string, args []string, manager *managerFlags, stderr io.Wri
 		if fs.NArg() == 0 {
 			break
 		}
-		paths, args = append(paths, fs.Arg(0)), fs.Args()[1:]
+		paths = append(paths, fs.Arg(0))
+		args = fs.Args()[1:]
 	}
 	if len(paths) != 1 {
 		return o, "", usageError(name + " takes one application: its JSON or YAML file, or its export folder")
@@ -93,7 +94,8 @@ func parseApply(name string, args []string, manager *managerFlags, stderr io.Wri
 	if err != nil {
 		return o, "", err
 	}
-	o.Path, o.DryRun = paths[0], o.DryRun || name == "check"
+	o.Path = paths[0]
+	o.DryRun = o.DryRun || name == "check"
 	if o.RunChecks && !o.DryRun {
 		return o, "", usageError("apply always runs the checks: leave --run-checks out, or add --dry-run")
 	}
@@ -156,7 +158,10 @@ func applyCommand(ctx context.Context, name string, args []string, stdout, stder
 		}
 	}
 	o.Confined = root != "" && root != "/"
-	o.Log, o.Stdin, o.Stdout, o.Stderr = newLog(stderr, slog.LevelWarn), os.Stdin, stdout, stderr
+	o.Log = newLog(stderr, slog.LevelWarn)
+	o.Stdin = os.Stdin
+	o.Stdout = stdout
+	o.Stderr = stderr
 	o.Collections = func(contents func(string) ([]byte, error)) ([]resource.Collection, func(), error) {
 		if err := os.MkdirAll(cmp.Or(root, "/"), 0o755); err != nil {
 			return nil, nil, fmt.Errorf("--root: %w", err)

@@ -43,7 +43,8 @@ func (r trial) run(line string, want int, parts ...string) string {
 	r.t.Helper()
 	args := strings.Fields(line)
 	code, out, errs := run(r.t, append([]string{args[0], r.app, "--root", r.root}, args[1:]...)...)
-	if out += errs; code != want {
+	out += errs
+	if code != want {
 		r.t.Fatalf("%s: status %d, want %d:\n%s", line, code, want, out)
 	}
 	for _, part := range parts {

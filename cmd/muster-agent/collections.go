@@ -67,13 +67,15 @@ type managerFlags struct{ packages, services string }
 func (m *managerFlags) define(fs *flag.FlagSet) {
 	const usage = "`NAME` of the package manager: apt, dnf (also for yum), zypper, pacman or apk; default: chosen by looking at the machine"
 	fs.Func("package-manager", usage, func(name string) error {
-		if m.packages = name; name == "" {
+		m.packages = name
+		if name == "" {
 			return nil
 		}
 		return pkgname.CheckManager(name)
 	})
 	fs.Func("service-manager", "`NAME` of the service manager: systemd, openrc or sysv; default: the one that runs", func(name string) error {
-		if m.services = name; !slices.Contains([]string{"", "systemd", "openrc", "sysv"}, name) {
+		m.services = name
+		if !slices.Contains([]string{"", "systemd", "openrc", "sysv"}, name) {
 			return errors.New("use systemd, openrc or sysv")
 		}
 		return nil

@@ -37,7 +37,8 @@ resources:
 	out := r.run("apply --dry-run"+settings, 2, "would change INI key /etc/shop.ini##password: value differs", "link /srv/current: missing")
 	out += r.run("apply"+settings, 2, "0 failed")
 	r.expect("etc/shop.ini", "password = hunter2\n")
-	if out += r.run("check"+settings, 0, "0 would change"); strings.Contains(out, "hunter") {
+	out += r.run("check"+settings, 0, "0 would change")
+	if strings.Contains(out, "hunter") {
 		t.Errorf("a secret is shown:\n%s", out)
 	}
 }

@@ -67,7 +67,8 @@ func decodeConfig(data []byte) (map[string][]string, error) {
 	new(runFlags).define(known)
 	values := map[string][]string{}
 	for _, name := range slices.Sorted(maps.Keys(nodes)) {
-		node, f := nodes[name], known.Lookup(name)
+		node := nodes[name]
+		f := known.Lookup(name)
 		if f == nil {
 			return nil, fmt.Errorf("line %d: there is no setting %q; the keys are the flags in muster-agent run --help", node.Line, name)
 		}

@@ -66,7 +66,8 @@ func FuzzAgentConfig(f *testing.F) {
 
 func TestCredentialsFillInAndTheBusOutlivesThem(t *testing.T) {
 	t.Parallel()
-	dir, config := t.TempDir(), writeConfig(t, "name: web1")
+	dir := t.TempDir()
+	config := writeConfig(t, "name: web1")
 	for name, text := range map[string]string{"muster.bus": "amqps://a amqps://[::1]\n", "muster.token": "secret"} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
 			t.Fatal(err)

@@ -45,7 +45,8 @@ func inventoryCommand(ctx context.Context, args []string, stdout, stderr io.Writ
 	f.manager.define(fs)
 	name := ""
 	if len(args) > 0 && !strings.HasPrefix(args[0], "-") {
-		name, args = args[0], args[1:]
+		name = args[0]
+		args = args[1:]
 	}
 	if err := parseWithConfig(fs, args, stderr); err != nil {
 		return err

@@ -71,7 +71,8 @@ func startBinary(t testing.TB, exe string, args ...string) *process {
 	t.Helper()
 	p := &process{t: t, cmd: exec.Command(exe, args...), out: &buffer{}, done: make(chan struct{})}
 	p.cmd.Env = append(os.Environ(), runAsAgent+"=1")
-	p.cmd.Stderr, p.cmd.Stdout = p.out, p.out
+	p.cmd.Stderr = p.out
+	p.cmd.Stdout = p.out
 	if err := p.cmd.Start(); err != nil {
 		t.Fatal(err)
 	}

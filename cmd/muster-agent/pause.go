@@ -24,7 +24,8 @@ func pauseCommand(name string, args []string, stdout, stderr io.Writer) error {
 	set := flag.NewFlagSet("muster-agent "+name, flag.ContinueOnError)
 	var f runFlags
 	f.defineState(set)
-	lengthText, reason := "1h", ""
+	lengthText := "1h"
+	reason := ""
 	if name == "pause" {
 		set.StringVar(&lengthText, "for", lengthText, "`DURATION` of the pause, up to 30d")
 		set.StringVar(&reason, "reason", "", "`TEXT` that others read in the status of the host")

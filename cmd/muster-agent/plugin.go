@@ -115,7 +115,8 @@ func listPlugins(ctx context.Context, m *sys.Machine, stdout io.Writer) error {
 		problems = append(problems, err)
 		for _, p := range programs {
 			d, err := p.Describe(ctx)
-			if problems = append(problems, err); err == nil {
+			problems = append(problems, err)
+			if err == nil {
 				fmt.Fprintf(table, "%s\t%s\t%s\t%s\n", p.Name(), kind.name, strings.Join(d.Names(), ","), d.Summary)
 			}
 		}

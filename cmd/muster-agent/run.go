@@ -190,7 +190,8 @@ func (f *runFlags) check() error {
 	if err := os.MkdirAll(abs, 0o755); err != nil {
 		return fmt.Errorf("--root %s is not a directory and cannot be created: %w", f.root, err)
 	}
-	if f.root = abs; !f.simulate {
+	f.root = abs
+	if !f.simulate {
 		return nil
 	}
 	return simulated.CreateRoot(abs)
@@ -273,7 +274,8 @@ func runAgent(ctx context.Context, f runFlags, binary *upgrade.Binary, service *
 	log.Info("the agent is running", "agent", state.Identity.Agent, "organization", state.Identity.Organization,
 		"environment", state.Identity.Environment, "host", state.Identity.Host, "version", versionText())
 	err = serve(ctx, f, a, log)
-	if c := a.Close(); err == nil {
+	c := a.Close()
+	if err == nil {
 		err = c
 	}
 	log.Info("the agent has stopped")

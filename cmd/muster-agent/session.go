@@ -26,7 +26,8 @@ type sessionFlags struct {
 
 func (f *sessionFlags) define(fs *flag.FlagSet) {
 	fs.Func("session-keys", "`FILE` with public SSH keys, one on each line; a session needs one of them too (default: it needs none)", func(path string) error {
-		if f.keys = path; path == "" { // it would allow sessions without a key
+		f.keys = path
+		if path == "" { // it would allow sessions without a key
 			return errors.New("give the path of a file")
 		}
 		return nil

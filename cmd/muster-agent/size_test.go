@@ -74,7 +74,8 @@ func BenchmarkIdleMemory(b *testing.B) {
 	})
 	poll.Until(b, "200 files", func() bool { return o.Completed(order) })
 	waitIdle(8 * time.Second) // until the last Watch has started and garbage was collected
-	before, idle := cpu(b, p.cmd.Process.Pid), 10*time.Second
+	before := cpu(b, p.cmd.Process.Pid)
+	idle := 10 * time.Second
 	waitIdle(idle)
 	used := cpu(b, p.cmd.Process.Pid) - before
 	memory := rss(b, p.cmd.Process.Pid)

@@ -33,7 +33,9 @@ func TestDoctorBeforeEnrollmentChangesNothing(t *testing.T) {
 		}
 		p := start(t, "doctor", "--config", config, "--state", state, "--timeout", "1m")
 		<-p.done
-		if code, out := p.cmd.ProcessState.ExitCode(), p.out.String(); code != c.code || !strings.Contains(out, c.text) || strings.Contains(out, "s3cret") {
+		code := p.cmd.ProcessState.ExitCode()
+		out := p.out.String()
+		if code != c.code || !strings.Contains(out, c.text) || strings.Contains(out, "s3cret") {
 			t.Errorf("%q: status %d, want %d and %q:\n%s", c.config, code, c.code, c.text, out)
 		}
 	}

@@ -33,7 +33,8 @@ type stallingStore struct {
 
 // Update commits, or stalls.
 func (s *stallingStore) Update(ctx context.Context, fn func(tx *state.Tx) error) error {
-	if s.commits++; s.commits == 3 && s.left.Add(-1) >= 0 {
+	s.commits++
+	if s.commits == 3 && s.left.Add(-1) >= 0 {
 		s.stalled <- s.Term
 		<-ctx.Done()
 		return ctx.Err()
@@ -56,7 +57,7 @@ func untilDeletions(n *cluster.Node) func(ctx context.Context) error {
 func rowsAbout(t *testing.T, v *state.View, text string) (rows map[string]int, hosts int) {
 	t.Helper()
 	rows = map[string]int{}
-	if err := state.Rows(v, func(r state.RawRow) error {
+	err := state.Rows(v, func(r state.RawRow) error {
 		if r.Table == "host" {
 			hosts++
 		}
@@ -65,7 +66,8 @@ func rowsAbout(t *testing.T, v *state.View, text string) (rows map[string]int, h
 			rows[r.Table]++
 		}
 		return nil
-	}); err != nil {
+	})
+	if err != nil {
 		t.Fatal(err)
 	}
 	return rows, hosts
@@ -91,7 +93,8 @@ func TestLargeDeletionContinuesAfterLeaderChange(t *testing.T) {
 	}
 	r = newAPICluster(t, 3, clustertest.StableLeader(), clustertest.WithConfig(duties))
 	close(ready)
-	ctx, many := t.Context(), 500
+	ctx := t.Context()
+	many := 500
 	org := createLargeOrganization(t, r, many)
 
 	asked := r.nodes.FollowerIndex()
@@ -177,7 +180,8 @@ func createLargeOrganization(t *testing.T, r *apiCluster, hosts int) (org string
 				if err != nil {
 					return err
 				}
-				org, env = o.ID, e.ID
+				org = o.ID
+				env = e.ID
 			}
 			for i := from; i < min(from+100, hosts); i++ {
 				if _, err := orchestrate.CreateHost(tx, org, env, model.Host{Name: fmt.Sprintf("h%05d", i)}); err != nil {

@@ -39,7 +39,8 @@ func TestHelpFitsOneScreenAndNamesAtMost40Commands(t *testing.T) {
 			t.Errorf("the help does not name %s", cmd.Name())
 		}
 	}
-	if t.Logf("%d top-level commands", commands); commands > 40 {
+	t.Logf("%d top-level commands", commands)
+	if commands > 40 {
 		t.Error("more than 40: make the new one a subcommand")
 	}
 }
@@ -70,7 +71,8 @@ func TestCommandsNameHostsByOneRule(t *testing.T) {
 		if cmd.HasSubCommands() && cmd.Name() != "audit" {
 			continue
 		}
-		path, arguments := cmd.CommandPath(), strings.Fields(strings.NewReplacer("[", "", "]", "").Replace(cmd.Use))[1:]
+		path := cmd.CommandPath()
+		arguments := strings.Fields(strings.NewReplacer("[", "", "]", "").Replace(cmd.Use))[1:]
 		has := func(flag string) bool { f := cmd.Flag(flag); return f != nil && !f.Hidden }
 		switch at := slices.Index(arguments, "HOST"); {
 		case at > 0:

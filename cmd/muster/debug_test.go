@@ -56,7 +56,8 @@ func TestDebug(t *testing.T) {
 	if err := json.Unmarshal([]byte(out), &lines); code != exitDone || err != nil || len(lines) != 2 || lines[0].Index != 2 {
 		t.Errorf("a part of the log: status %d, %v, %s%s", code, err, errs, out)
 	}
-	if out, errs, code = muster(t, "cluster", "debug", "log", n.data, "--from", "100000", "-o", "json"); code != exitDone || strings.TrimSpace(out) != "[]" {
+	out, errs, code = muster(t, "cluster", "debug", "log", n.data, "--from", "100000", "-o", "json")
+	if code != exitDone || strings.TrimSpace(out) != "[]" {
 		t.Errorf("a part that is empty: status %d, %s%s", code, errs, out)
 	}
 	var all struct {

@@ -168,7 +168,8 @@ func startAgent(t *testing.T, printed, bin, name string) {
 	cmd.Dir = t.TempDir()
 	cmd.Env = append(os.Environ(), "PATH="+bin+string(os.PathListSeparator)+os.Getenv("PATH"))
 	log := &output{}
-	cmd.Stdout, cmd.Stderr = log, log
+	cmd.Stdout = log
+	cmd.Stderr = log
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
@@ -216,7 +217,9 @@ func TestDevKeepsStateAfterRestart(t *testing.T) {
 	}
 
 	p, after := startDev(t, dir, args...)
-	if b, a := text(before), text(after); a != b {
+	b := text(before)
+	a := text(after)
+	if a != b {
 		t.Errorf("dev.json was %s, it is %s", b, a)
 	}
 	if out := after.at(t, last).do(after.Admin.PasswordFile, "organization", "list", "-o", "name"); out != "Dev\nacme\n" {

@@ -38,7 +38,8 @@ func gunzip(t *testing.T, compressed []byte) []byte {
 // readBundle returns the files of a debug bundle, with its profiles decompressed.
 func readBundle(t *testing.T, path string) map[string]string {
 	t.Helper()
-	files, archive := map[string]string{}, tar.NewReader(bytes.NewReader(gunzip(t, []byte(mustRead(t, path)))))
+	files := map[string]string{}
+	archive := tar.NewReader(bytes.NewReader(gunzip(t, []byte(mustRead(t, path)))))
 	for {
 		h, err := archive.Next()
 		if errors.Is(err, io.EOF) {
@@ -46,7 +47,8 @@ func readBundle(t *testing.T, path string) map[string]string {
 		}
 		must(t, err)
 		content, err := io.ReadAll(archive)
-		if must(t, err); strings.HasSuffix(h.Name, ".pprof") {
+		must(t, err)
+		if strings.HasSuffix(h.Name, ".pprof") {
 			content = gunzip(t, content)
 		}
 		files[strings.TrimPrefix(h.Name, "muster-bundle/")] = string(content)
@@ -93,7 +95,9 @@ func TestBundleAndLogLevelReachAllNodesAndNeedNoLeader(t *testing.T) {
 	const marker = "tr0ub4dor"
 	all := threeProcesses(t, "--open-registration", "--bus", "amqp://muster:"+marker+"-bus@127.0.0.1:1/",
 		"--backup-url", "http://127.0.0.1:1/backups", "--backup-credentials-file", textFile(t, "s3", s3Credentials(marker+"-s3")))
-	n1, pw, file := all[0], all[0].passwordFile(), filepath.Join(t.TempDir(), "bundle.tar.gz")
+	n1 := all[0]
+	pw := all[0].passwordFile()
+	file := filepath.Join(t.TempDir(), "bundle.tar.gz")
 	all[1].do(pw, "cluster", "log-level", "debug", "--for", "1h")
 	if levels := n1.levels(pw); !slices.Equal(levels, []string{"debug", "debug", "debug"}) {
 		t.Errorf("the levels are %q", levels)
@@ -139,7 +143,8 @@ func TestBundleAndLogLevelReachAllNodesAndNeedNoLeader(t *testing.T) {
 	n1.do(pw, "cluster", "log-level", "debug", "--for", "1s")
 	poll.Until(t, "the configured level to return", func() bool { return slices.Equal(n1.levels(pw), []string{"info", "info", "info"}) })
 
-	_, _ = all[1].end(syscall.SIGKILL), all[2].end(syscall.SIGKILL)
+	_ = all[1].end(syscall.SIGKILL)
+	_ = all[2].end(syscall.SIGKILL)
 	poll.Until(t, "no leader", func() bool {
 		_, errs, _ := muster(t, n1.as(pw, "cluster", "status")...)
 		return strings.Contains(errs, "the cluster has no leader")
@@ -154,7 +159,8 @@ func TestBundleAndLogLevelReachAllNodesAndNeedNoLeader(t *testing.T) {
 	}
 	resp, err := http.Get(n1.api() + "/cluster/bundle?consistency=stale")
 	must(t, err)
-	if must(t, resp.Body.Close()); resp.StatusCode != http.StatusUnauthorized {
+	must(t, resp.Body.Close())
+	if resp.StatusCode != http.StatusUnauthorized {
 		t.Errorf("a bundle without credentials: %d", resp.StatusCode)
 	}
 	n1.bundleAfterRestart()
@@ -195,7 +201,8 @@ func TestHangupReloadsLevelAndSecretFilesAndKeepsValidOnes(t *testing.T) {
 	p := &process{node: n, bin: musterProgram(t), log: &output{}}
 	p.run()
 	t.Cleanup(func() {
-		if _ = p.cmd.Process.Kill(); t.Failed() {
+		_ = p.cmd.Process.Kill()
+		if t.Failed() {
 			t.Log(p.log)
 		}
 	})

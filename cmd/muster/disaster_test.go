@@ -33,7 +33,9 @@ func newDisaster(t *testing.T) *disaster {
 	if len(parts) != 7 {
 		t.Fatalf("the section must have three blocks of commands:\n%s", section)
 	}
-	d.backUp, d.start, d.restore = parts[1], parts[3], parts[5]
+	d.backUp = parts[1]
+	d.start = parts[3]
+	d.restore = parts[5]
 	ports := testPorts(t, 12)
 	for i := range 3 {
 		d.nodes = append(d.nodes, nodeOn(t, ports[4*i:], fmt.Sprint("n", i+1)))
@@ -56,7 +58,8 @@ func (d *disaster) shell(n *node, commands string) *exec.Cmd {
 		places = append(places, other.name+":8001", other.cluster)
 	}
 	cmd := exec.Command("bash", "-e", "-c", strings.NewReplacer(places...).Replace(commands))
-	cmd.Dir, cmd.Env = d.dir, []string{"PATH=" + d.bin + ":" + os.Getenv("PATH"), "HOME=" + d.dir, "MUSTER_API=" + n.api()}
+	cmd.Dir = d.dir
+	cmd.Env = []string{"PATH=" + d.bin + ":" + os.Getenv("PATH"), "HOME=" + d.dir, "MUSTER_API=" + n.api()}
 	for flag := range slices.Chunk(n.args[3:], 2) { // those after the name
 		cmd.Env = append(cmd.Env, "MUSTER_"+strings.ToUpper(strings.ReplaceAll(flag[0][2:], "-", "_"))+"="+flag[1])
 	}
@@ -75,12 +78,14 @@ func (d *disaster) run(n *node, commands string) string {
 
 // spawn starts a command in the background, and returns a function that kills it.
 func (d *disaster) spawn(n *node, command string) (kill func()) {
-	cmd, log := d.shell(n, "exec "+command), &output{}
+	cmd := d.shell(n, "exec "+command)
+	log := &output{}
 	cmd.Stderr = log
 	must(d.t, cmd.Start())
 	kill = func() { _ = cmd.Process.Signal(syscall.SIGKILL); _ = cmd.Wait() }
 	d.t.Cleanup(func() {
-		if kill(); d.t.Failed() {
+		kill()
+		if d.t.Failed() {
 			d.t.Logf("%s said:\n%s", command, log)
 		}
 	})

@@ -19,7 +19,8 @@ func TestMachinesWithoutTokenAreAcceptedThroughAnyNode(t *testing.T) {
 	}
 	t.Parallel()
 	d := newDisaster(t)
-	leader, n := d.nodes[0], d.nodes[1]
+	leader := d.nodes[0]
+	n := d.nodes[1]
 	pw := leader.passwordFile()
 	leader.start().waitLogin(pw)
 	n.args = append(n.args, "--join", leader.cluster, "--token-file", leader.joinToken(pw))

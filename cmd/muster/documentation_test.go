@@ -31,7 +31,8 @@ var repository = filepath.Join("..", "..")
 // a block of a new kind, or for a new file, needs a check first.
 func TestDocumentationIsChecked(t *testing.T) {
 	root := rootCommand(func(string) string { return "" })
-	commands, sites := 0, t.TempDir()
+	commands := 0
+	sites := t.TempDir()
 	for _, b := range pages.Written(t, repository) {
 		switch b.Kind {
 		case "text": // output and drawings, and the jobs of CI systems
@@ -95,7 +96,8 @@ func validateDocument(dir, text string) error {
 		return err
 	}
 	if document["name"] == nil {
-		document["name"], document["format"] = "example", model.Format2
+		document["name"] = "example"
+		document["format"] = model.Format2
 	} else if err := os.WriteFile(filepath.Join(dir, "applications", fmt.Sprint(document["name"], ".yaml")), []byte(text), 0o600); err != nil {
 		return err
 	}

@@ -145,7 +145,8 @@ func TestRepeatedWritesAreAppliedOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	const writers, kills = 4, 2
-	wrote, done := make([]atomic.Int64, writers), make(chan error, writers)
+	wrote := make([]atomic.Int64, writers)
+	done := make(chan error, writers)
 	stop := make(chan struct{})
 	for w := range writers {
 		op := client.Op{Name: "settings.create", Level: "organization", Params: map[string]string{"org": "acme"}, Body: map[string]any{"key": fmt.Sprint("k", w), "value": 0}}
@@ -235,9 +236,11 @@ func TestEventsResumeOnAnotherNode(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		got, cursor = append(got, l.Items...), l.Cursor
+		got = append(got, l.Items...)
+		cursor = l.Cursor
 	}
-	envs, seen := 0, map[string]bool{}
+	envs := 0
+	seen := map[string]bool{}
 	for _, e := range got {
 		if e.Kind == "environment.created" {
 			envs++

@@ -39,8 +39,10 @@ func TestQuestionsAboutFiftyHostsTakeOneCommand(t *testing.T) {
 	var old []string
 	for i := range 50 {
 		app := "new"
-		if m.host = fmt.Sprintf("web%02d", i); i < 11 {
-			app, old = "old", append(old, m.host)
+		m.host = fmt.Sprintf("web%02d", i)
+		if i < 11 {
+			app = "old"
+			old = append(old, m.host)
 		}
 		m.must("hosts.create", map[string]any{"name": m.host, "platform": "cloud", "applications": []string{app}}, nil)
 		m.must("host.instance.set", map[string]any{}, nil)

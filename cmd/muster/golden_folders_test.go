@@ -48,7 +48,8 @@ func TestPublishedClientFolders(t *testing.T) {
 	n := info.at(t, 0)
 	c := newComodit(t, dir, info.API, password)
 	c.play(append(goldenWhole(), until(`hosts|show|acme|Dev|web 1`, " State: READY\n")))
-	ours, theirs := filepath.Join(c.home, "ours"), filepath.Join(c.home, "theirs")
+	ours := filepath.Join(c.home, "ours")
+	theirs := filepath.Join(c.home, "theirs")
 	n.do(password, "export", ours, "-O", "acme", "--with-secrets")
 	c.play(once([2]string{`organizations|export|acme|theirs`, "exporting web 1"}))
 	sameFolders(t, theirs, ours)
@@ -129,9 +130,11 @@ func sameFolders(t *testing.T, of, in string) {
 			}
 			return nil
 		}
-		a, b := any(string(was)), any(string(is))
+		a := any(string(was))
+		b := any(string(is))
 		if filepath.Ext(name) == ".json" {
-			a, b = bare(t, was), bare(t, is)
+			a = bare(t, was)
+			b = bare(t, is)
 		}
 		if !reflect.DeepEqual(a, b) {
 			t.Errorf("%s: one wrote\n%s\nthe other\n%s", name, was, is)

@@ -16,7 +16,8 @@ func TestPublishedClientKeepsFormat2ThroughExportAndImport(t *testing.T) {
 		return
 	}
 	info, password := devProcess(t)
-	n, c := info.at(t, 0), newComodit(t, dir, info.API, password)
+	n := info.at(t, 0)
+	c := newComodit(t, dir, info.API, password)
 	n.do(password, "organization", "create", "first")
 	n.do(password, "organization", "create", "second")
 	for name, field := range map[string]string{"nginx": "worker_processes ${workers}", "postgresql": `"generate"`} {

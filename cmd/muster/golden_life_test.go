@@ -54,7 +54,8 @@ func goldenLife() []golden {
 
 // goldenApplications returns commands that install applications, change settings and run live actions.
 func goldenApplications() []golden {
-	h, w := goldenHost, goldenHost+"|web"
+	h := goldenHost
+	w := goldenHost + "|web"
 	settled := until(`hosts|changes|list|`+h, "No entities to list")
 	out := []golden{
 		{line: `hosts|applications|install|` + h + `|-j|{"application": "web"}`, want: " Application: web\n"},
@@ -102,7 +103,8 @@ func goldenApplications() []golden {
 
 // goldenChanges returns commands for the pending changes of a disconnected host.
 func goldenChanges() []golden {
-	h, w := goldenHost, goldenHost+"|web"
+	h := goldenHost
+	w := goldenHost + "|web"
 	return []golden{
 		{line: `hosts|changes|delete|` + h + `|0|--force`, want: ""},
 		{line: `hosts|changes|show|` + h + `|0`, want: "Entity not found"},
@@ -286,7 +288,8 @@ func goldenFolders() []golden {
 
 // goldenEnds returns commands that delete everything, and restore it from the folder.
 func goldenEnds() []golden {
-	h, w := goldenHost, goldenHost+"|web"
+	h := goldenHost
+	w := goldenHost + "|web"
 	out := []golden{
 		{line: `environments|delete|acme|Dev|--force`, want: "Dev/web1"},
 		{line: `hosts|delete|` + h + `|--force`, want: "has an instance"},

@@ -84,7 +84,8 @@ type FarmAnswer struct {
 
 // Ask calls a method of the driver.
 func (f *farm) Ask(q FarmCall, a *FarmAnswer) error {
-	ctx, m := context.Background(), q.Call
+	ctx := context.Background()
+	m := q.Call
 	call := drivers.Call{Key: m.Key, Handle: m.Handle, Epoch: m.Epoch, Term: m.Term, Settings: m.Settings, Properties: m.Properties, Owner: m.Owner}
 	var err error
 	switch q.Do {
@@ -112,7 +113,8 @@ func (f *farm) Ask(q FarmCall, a *FarmAnswer) error {
 		return fmt.Errorf("the farm does not %s", q.Do)
 	}
 	if err != nil {
-		a.Error, a.Final = err.Error(), drivers.IsFinal(err)
+		a.Error = err.Error()
+		a.Final = drivers.IsFinal(err)
 	}
 	return nil
 }
@@ -159,7 +161,8 @@ func (h farmhand) ask(ctx context.Context, q FarmCall) (a FarmAnswer, err error)
 	err = c.Call("Farm.Ask", q, &a)
 	err = errors.Join(err, c.Close())
 	if err == nil && a.Error != "" {
-		if err = errors.New(a.Error); a.Final {
+		err = errors.New(a.Error)
+		if a.Final {
 			err = drivers.Final(err)
 		}
 	}

@@ -143,7 +143,8 @@ func (c *comodit) start() {
 		_ = in.Close()
 		_ = cmd.Wait()
 	})
-	c.in, c.out = json.NewEncoder(in), json.NewDecoder(out)
+	c.in = json.NewEncoder(in)
+	c.out = json.NewDecoder(out)
 }
 
 // run runs one command and returns its output. The client's exit status is not reliable (contract section 5).
@@ -178,7 +179,8 @@ func (c *comodit) one(g golden) {
 		return
 	}
 	defer c.calm.Store(false)
-	limit, calm := time.After(2*waitTimeout), time.After(waitTimeout/6)
+	limit := time.After(2 * waitTimeout)
+	calm := time.After(waitTimeout / 6)
 	tick := time.NewTicker(200 * time.Millisecond)
 	defer tick.Stop()
 	for {
@@ -269,10 +271,12 @@ func TestPublishedClientCommands(t *testing.T) {
 			if g.do != nil {
 				continue
 			}
-			words, known := g.words(), false
+			words := g.words()
+			known := false
 			for k := 2; k <= len(words) && !known; k++ {
 				name := strings.Join(words[:k], " ")
-				if _, known = has[name]; known {
+				_, known = has[name]
+				if known {
 					has[name]++
 				}
 			}
@@ -310,7 +314,8 @@ func devProcess(t *testing.T) (info devInfo, passwordFile string) {
 	dir := filepath.Join(t.TempDir(), "dev")
 	log := &output{}
 	cmd := exec.Command(musterProgram(t), "dev", "--simulate", "--data", dir, "--http", testPorts(t, 1)[0]) //nolint:gosec // the test's own arguments
-	cmd.Stdout, cmd.Stderr = log, log
+	cmd.Stdout = log
+	cmd.Stderr = log
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}

@@ -63,7 +63,8 @@ func haproxy(t *testing.T, repeats bool, nodes ...string) string {
 	}
 	log := &output{}
 	cmd := exec.Command(bin, "-db", "-f", file)
-	cmd.Stdout, cmd.Stderr = log, log
+	cmd.Stdout = log
+	cmd.Stderr = log
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}

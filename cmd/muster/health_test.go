@@ -45,12 +45,15 @@ func TestAdminPasswordFileSetsOnlyTheFirstPassword(t *testing.T) {
 	t.Parallel()
 	for _, file := range []string{textFile(t, "short", "s3cr3t\n"), "/nonexistent"} {
 		n := newNode(t, "n1", "--admin-password-file", file).start()
-		if code, errs := n.wait(), n.stderr.String(); code != exitUsage || !strings.Contains(errs, "--admin-password-file") || strings.Contains(errs, "s3cr3t") {
+		code := n.wait()
+		errs := n.stderr.String()
+		if code != exitUsage || !strings.Contains(errs, "--admin-password-file") || strings.Contains(errs, "s3cr3t") {
 			t.Errorf("with %s: status %d, %s", file, code, errs)
 		}
 	}
 	const password = "only for this test\n"
-	given, kept := textFile(t, "given", password), textFile(t, "kept", password)
+	given := textFile(t, "given", password)
+	kept := textFile(t, "kept", password)
 	n := newNode(t, "n1", "--admin-password-file", given).start()
 	n.waitLogin(kept)
 	if _, err := os.Stat(n.passwordFile()); !errors.Is(err, fs.ErrNotExist) {

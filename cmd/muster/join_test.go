@@ -12,8 +12,10 @@ import (
 
 func TestRunningServerJoins(t *testing.T) {
 	t.Parallel()
-	first, second := startNode(t, "n1"), startNode(t, "n2")
-	pw, token := first.passwordFile(), first.joinToken(first.passwordFile())
+	first := startNode(t, "n1")
+	second := startNode(t, "n2")
+	pw := first.passwordFile()
+	token := first.joinToken(first.passwordFile())
 	old := textFile(t, "old-password", mustRead(t, second.passwordFile()))
 	first.do(pw, "organization", "create", "acme")
 
@@ -47,7 +49,8 @@ func TestRunningServerJoins(t *testing.T) {
 
 func TestServerWithOrganizationsCannotJoin(t *testing.T) {
 	t.Parallel()
-	first, second := startNode(t, "n1"), startNode(t, "n2")
+	first := startNode(t, "n1")
+	second := startNode(t, "n2")
 	token := first.joinToken(first.passwordFile())
 	pw := second.passwordFile()
 	second.do(pw, "organization", "create", "acme")
@@ -65,7 +68,9 @@ func TestServerWithOrganizationsCannotJoin(t *testing.T) {
 
 func TestFailedJoinChangesNothing(t *testing.T) {
 	t.Parallel()
-	first, second, third := startNode(t, "n1"), startNode(t, "n2"), startNode(t, "n3")
+	first := startNode(t, "n1")
+	second := startNode(t, "n2")
+	third := startNode(t, "n3")
 	pw := second.passwordFile()
 	foreign := third.joinToken(third.passwordFile())
 	before := second.status(pw)
@@ -121,7 +126,8 @@ func TestRestartAfterInterruptedJoin(t *testing.T) {
 	}
 	epoch := n.status(pw).Epoch
 	n.stop()
-	cluster, aside := filepath.Join(n.data, "cluster"), filepath.Join(n.data, "cluster.before-join")
+	cluster := filepath.Join(n.data, "cluster")
+	aside := filepath.Join(n.data, "cluster.before-join")
 	if err := os.Rename(cluster, aside); err != nil {
 		t.Fatal(err)
 	}

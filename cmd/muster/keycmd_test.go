@@ -34,9 +34,12 @@ func TestKeyExportWithPassphrase(t *testing.T) {
 	}
 	ring := &seal.Keyring{}
 	ring.Add(seal.NewKey())
-	id, dir := ring.IDs()[0], folder(ring)
+	id := ring.IDs()[0]
+	dir := folder(ring)
 	const word = "a passphrase of some length"
-	pass, short, other := textFile(t, "pass", word+"\n"), textFile(t, "short", "short"), textFile(t, "other", "another one of some length")
+	pass := textFile(t, "pass", word+"\n")
+	short := textFile(t, "short", "short")
+	other := textFile(t, "other", "another one of some length")
 	file := filepath.Join(t.TempDir(), "keys.age")
 	for name, c := range map[string]struct {
 		args []string

@@ -40,7 +40,8 @@ func TestNewTokenReplacesPinnedCA(t *testing.T) {
 	build()
 	d.write("token", do("enroll-token", "create", "--token-only"))
 	kill := d.startAgent("web1", n)
-	first, pinned := id(), mustRead(t, filepath.Join(state, "ca.pem"))
+	first := id()
+	pinned := mustRead(t, filepath.Join(state, "ca.pem"))
 	kill()
 
 	wrong, err := wire.ParseEnrollToken(do("enroll-token", "create", "--take-over", "--token-only"))
@@ -49,7 +50,8 @@ func TestNewTokenReplacesPinnedCA(t *testing.T) {
 	s, err := agent.OpenState(state)
 	must(t, err)
 	err = agent.FollowToken(t.Context(), s, agent.EnrollOptions{Log: slog.New(slog.DiscardHandler), URLs: []string{"amqps://" + n.bus}, Token: wrong})
-	if must(t, s.Close()); err != nil || mustRead(t, filepath.Join(state, "ca.pem")) != pinned {
+	must(t, s.Close())
+	if err != nil || mustRead(t, filepath.Join(state, "ca.pem")) != pinned {
 		t.Fatalf("a token whose CA the bus does not have changed the pin: %v", err)
 	}
 	if list := do("enroll-token", "list", "-o", "json"); strings.Count(list, `"takeOver": true`) != 1 {

@@ -39,7 +39,8 @@ func organizationFiles(t *testing.T, path string) (names []string, contents map[
 			t.Fatal(err)
 		}
 		if file.Name != archive.SecretsFile {
-			names, contents[file.Name] = append(names, file.Name), own.ReplaceAllString(string(file.Content), "")
+			names = append(names, file.Name)
+			contents[file.Name] = own.ReplaceAllString(string(file.Content), "")
 		}
 	}
 }
@@ -48,8 +49,10 @@ func organizationFiles(t *testing.T, path string) (names []string, contents map[
 // content.
 func TestOrganizationMovesBetweenClusters(t *testing.T) {
 	t.Parallel()
-	old, fresh := startNode(t, "n1"), startNode(t, "m1")
-	pw, first := old.passwordFile(), fresh.passwordFile()
+	old := startNode(t, "n1")
+	fresh := startNode(t, "m1")
+	pw := old.passwordFile()
+	first := fresh.passwordFile()
 	old.do(pw, "organization", "create", "acme", "--populate")
 	cl, err := old.client(pw)
 	if err != nil {
@@ -64,7 +67,9 @@ func TestOrganizationMovesBetweenClusters(t *testing.T) {
 		}
 	}
 	dir := t.TempDir()
-	one, two, open := filepath.Join(dir, "one"), filepath.Join(dir, "two"), filepath.Join(dir, "open")
+	one := filepath.Join(dir, "one")
+	two := filepath.Join(dir, "two")
+	open := filepath.Join(dir, "open")
 	pass := textFile(t, "pass", "a passphrase of some length\n")
 	old.do(pw, "organization", "export", "acme", "--file", one, "--passphrase-file", pass)
 	if st, err := os.Stat(one); err != nil || st.Mode().Perm() != 0o600 {

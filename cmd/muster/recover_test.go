@@ -26,7 +26,8 @@ func TestRecoverAfterMajorityLoss(t *testing.T) {
 	}
 	t.Parallel()
 	all := threeProcesses(t)
-	last, pw := all[0], all[0].passwordFile()
+	last := all[0]
+	pw := all[0].passwordFile()
 	c, err := last.client(pw)
 	if err != nil {
 		t.Fatal(err)

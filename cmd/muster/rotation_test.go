@@ -99,7 +99,8 @@ parameters: [{name: Round, key: round, schema: {type: string}, value: before}]`)
 
 	d.startAgent("offline", d.nodes[1])
 	d.startAgent("late", d.nodes[2]) // with the token from before
-	joiner, log := nodeOn(t, testPorts(t, 4), "n4"), &output{}
+	joiner := nodeOn(t, testPorts(t, 4), "n4")
+	log := &output{}
 	d.write("old-secret", oldSecret)
 	join := d.shell(joiner, "exec muster server --name n4 --bootstrap-expect 3 --join n1:8001,n2:8001,n3:8001 --token-file old-secret")
 	join.Stderr = log
@@ -113,7 +114,8 @@ parameters: [{name: Round, key: round, schema: {type: string}, value: before}]`)
 	})
 	for _, host := range []string{"online", "offline", "late"} {
 		pinned, err := pki.ParseCert([]byte(read(host, "state/ca.pem")))
-		if must(t, err); pki.Fingerprint(pinned.Raw) != after.Bus || read(host, "state/keys.json") == oldKeys[host] {
+		must(t, err)
+		if pki.Fingerprint(pinned.Raw) != after.Bus || read(host, "state/keys.json") == oldKeys[host] {
 			t.Errorf("%s keeps the old CA or its old key", host)
 		}
 	}

@@ -38,7 +38,9 @@ type s3Server struct {
 }
 
 func startS3(t *testing.T) s3Server {
-	weed, dir, ports := filepath.Join(testenv.Conda(t, "seaweedfs"), "weed"), t.TempDir(), testPorts(t, 8)
+	weed := filepath.Join(testenv.Conda(t, "seaweedfs"), "weed")
+	dir := t.TempDir()
+	ports := testPorts(t, 8)
 	users := textFile(t, "s3.json", `{"identities": [{"name": "muster", "credentials": [{"accessKey": "muster", "secretKey": "`+s3Secret+`"}],
 		"actions": ["Admin", "Read", "Write", "List"]}]}`)
 	args := []string{"server", "-dir=" + dir, "-ip=" + loopback, "-s3", "-s3.config=" + users, "-s3.port.iceberg=0", "-master.telemetry=false",
@@ -48,12 +50,15 @@ func startS3(t *testing.T) s3Server {
 		_, grpc, _ := net.SplitHostPort(ports[2*i+1])
 		args = append(args, "-"+part+".port="+port, "-"+part+".port.grpc="+grpc)
 	}
-	cmd, log := exec.Command(weed, args...), &output{}
-	cmd.Dir, cmd.Stderr = dir, log
+	cmd := exec.Command(weed, args...)
+	log := &output{}
+	cmd.Dir = dir
+	cmd.Stderr = log
 	must(t, cmd.Start())
 	t.Cleanup(func() {
 		_ = cmd.Process.Kill()
-		if _ = cmd.Wait(); t.Failed() {
+		_ = cmd.Wait()
+		if t.Failed() {
 			t.Logf("SeaweedFS said:\n%s", log)
 		}
 	})
@@ -77,7 +82,8 @@ func (s s3Server) put(name string, content []byte) {
 func (s s3Server) names(prefix, text string) (all []string) {
 	s.t.Helper()
 	for o := range s.ListObjectsIter(s.t.Context(), "backups", minio.ListObjectsOptions{Prefix: prefix, Recursive: true}) {
-		if must(s.t, o.Err); strings.Contains(o.Key, text) {
+		must(s.t, o.Err)
+		if strings.Contains(o.Key, text) {
 			all = append(all, o.Key)
 		}
 	}
@@ -92,7 +98,10 @@ func TestBackupsInS3(t *testing.T) {
 }
 
 func (s s3Server) largeBackup() {
-	t, key, ring, content := s.t, seal.NewKey(), &seal.Keyring{}, make([]byte, 9<<20)
+	t := s.t
+	key := seal.NewKey()
+	ring := &seal.Keyring{}
+	content := make([]byte, 9<<20)
 	ring.Add(key)
 	_, _ = rand.Read(content)
 	at, err := backup.ParseLocation(s.url + "/large")
@@ -176,7 +185,8 @@ func (d *disaster) metrics(n *node, texts ...string) {
 
 // loseAllDisks runs the commands of the documentation's sections on restoring.
 func (s s3Server) loseAllDisks() {
-	t, d := s.t, newDisaster(s.t)
+	t := s.t
+	d := newDisaster(s.t)
 	_, section, _ := strings.Cut(mustRead(t, filepath.Join(repository, "docs/how-to/cluster.md")), "### Restore from S3\n")
 	fetch := strings.Replace(strings.Split(strings.Replace(section, "```sh\n", "```", 1), "```")[1], "https://s3.example.org/backups", s.url, 1)
 	foreign := []string{"muster/muster-20200101T000000.000Z-0123abcd-0123456789abcdef.snapshot.age", "muster/muster-notes.txt", "muster/sub/muster-file"}
@@ -233,7 +243,8 @@ func (s s3Server) loseAllDisks() {
 	}
 	first, _ = d.startNodes("the secret of the second cluster")
 	s3Status(first, first.passwordFile(), "a backup of the empty cluster", func(b spec.Backup, _ string) bool { return b.Time != "" })
-	before, lost := s.names("muster/", ""), s.names("muster/", key)
+	before := s.names("muster/", "")
+	lost := s.names("muster/", key)
 	if len(lost) < 3 {
 		t.Fatalf("the new cluster has deleted backups of the lost one: %v", before)
 	}
@@ -254,7 +265,8 @@ func (s s3Server) loseAllDisks() {
 
 // refusals tries keys and objects that must give no snapshot.
 func (s s3Server) refusals(d *disaster, n *node, oldest, key string) {
-	t, file := s.t, "/media/safe/muster.snapshot"
+	t := s.t
+	file := "/media/safe/muster.snapshot"
 	var all []backup.Object
 	must(t, json.Unmarshal([]byte(d.run(n, "muster cluster snapshot list -o json")), &all))
 	name := all[slices.IndexFunc(all, func(o backup.Object) bool { return o.Key == key })].Name

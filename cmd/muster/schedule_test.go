@@ -18,8 +18,10 @@ func TestScheduledSnapshots(t *testing.T) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	old, other := filepath.Join(dir, "muster-n1-20200101T000000.000Z.snapshot"), filepath.Join(dir, "muster-n2-20200101T000000.000Z.snapshot")
-	left, others := filepath.Join(dir, ".muster-n1-new-123"), filepath.Join(dir, ".muster-n1-new-new-123")
+	old := filepath.Join(dir, "muster-n1-20200101T000000.000Z.snapshot")
+	other := filepath.Join(dir, "muster-n2-20200101T000000.000Z.snapshot")
+	left := filepath.Join(dir, ".muster-n1-new-123")
+	others := filepath.Join(dir, ".muster-n1-new-new-123")
 	for _, path := range []string{old, other, left, others} {
 		if err := os.WriteFile(path, []byte("x"), 0o600); err != nil {
 			t.Fatal(err)

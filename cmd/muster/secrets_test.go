@@ -47,8 +47,10 @@ func TestSecretsAreNotStoredInPlainText(t *testing.T) {
 			t.Fatalf("%s gives no %s: %s", name, secret, out)
 		}
 	}
-	org, app := map[string]string{"org": "acme"}, map[string]string{"org": "acme", "app": "web"}
-	env, host := map[string]string{"org": "acme", "env": "prod"}, map[string]string{"org": "acme", "env": "prod", "host": "h1"}
+	org := map[string]string{"org": "acme"}
+	app := map[string]string{"org": "acme", "app": "web"}
+	env := map[string]string{"org": "acme", "env": "prod"}
+	host := map[string]string{"org": "acme", "env": "prod", "host": "h1"}
 	schema := json.RawMessage(`{"type": "string", "secret": true}`)
 	setting := func(key string) map[string]any {
 		return map[string]any{"key": key, "value": marker + key, "schema": schema}
@@ -91,7 +93,8 @@ func TestSecretsAreNotStoredInPlainText(t *testing.T) {
 	n.do(pw, "cluster", "snapshot", "save", saved)
 	var audit, ofSite []byte
 	err = errors.Join(c.Call(t.Context(), client.Op{Name: "audit.export", Params: org}, &audit), c.Call(t.Context(), client.Op{Name: "site.audit.export"}, &ofSite))
-	if audit = append(audit, ofSite...); err != nil || !bytes.Contains(audit, []byte("settings.create")) || !bytes.Contains(audit, []byte("users.create")) {
+	audit = append(audit, ofSite...)
+	if err != nil || !bytes.Contains(audit, []byte("settings.create")) || !bytes.Contains(audit, []byte("users.create")) {
 		t.Fatalf("the audit: %v\n%s", err, audit)
 	}
 	check := func(where string, text []byte) {

@@ -46,7 +46,8 @@ func (m *machineTest) becomes(host model.HostState, machine model.InstanceState,
 		}
 	}()
 	poll.Until(m.t, string(host)+" and "+string(machine), func() bool {
-		h, i = model.Host{}, model.Instance{}
+		h = model.Host{}
+		i = model.Instance{}
 		if m.call("hosts.show", nil, &h) != nil || m.call("host.instance.show", nil, &i) != nil {
 			return false
 		}
@@ -96,7 +97,8 @@ func TestDevSimulates(t *testing.T) {
 	m.commands(info)
 	m.must("host.instance.delete", nil, nil)
 	var h model.Host
-	if m.must("hosts.show", nil, &h); h.State != model.HostDefined {
+	m.must("hosts.show", nil, &h)
+	if h.State != model.HostDefined {
 		t.Errorf("right after the deletion: %s", h.State)
 	}
 	if err := m.call("host.instance.show", nil, nil); model.CodeOf(err) != model.NotFound {

@@ -90,7 +90,8 @@ func TestSnapshotCommands(t *testing.T) {
 	if _, errs, code := muster(t, fresh.as(first, "cluster", "snapshot", "restore", file, "--yes")...); code != exitConflict || len(saved.Keys) != 1 || !strings.Contains(errs, saved.Keys[0]) {
 		t.Errorf("without the other cluster's key: status %d, %s", code, errs)
 	}
-	keyFile, wrong := exportedKeys(t, old.data), exportedKeys(t, fresh.data)
+	keyFile := exportedKeys(t, old.data)
+	wrong := exportedKeys(t, fresh.data)
 	if _, errs, code := muster(t, fresh.as(first, "cluster", "snapshot", "restore", file, "--yes", "--key-file", wrong)...); code != exitConflict || !strings.Contains(errs, saved.Keys[0]) {
 		t.Errorf("with another key: status %d, %s", code, errs)
 	}
@@ -102,7 +103,8 @@ func TestSnapshotCommands(t *testing.T) {
 	if out, errs, code := muster(t, "cluster", "snapshot", "verify", file, "--key-file", keyFile, "-o", "json"); code != exitDone || !strings.Contains(out, keyFile) {
 		t.Errorf("verify with the key: status %d, %s%s", code, out, errs)
 	}
-	locked, pass := filepath.Join(t.TempDir(), "locked"), textFile(t, "pass", "a passphrase of some length")
+	locked := filepath.Join(t.TempDir(), "locked")
+	pass := textFile(t, "pass", "a passphrase of some length")
 	if out, errs, code := muster(t, "cluster", "key", "export", locked, "--data", old.data, "--passphrase-file", pass); code != exitDone {
 		t.Fatalf("export of the keys: status %d, %s%s", code, out, errs)
 	}

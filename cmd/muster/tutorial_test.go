@@ -98,7 +98,8 @@ func startPrintedAgent(t *testing.T, shell func(string) string, instructions str
 		t.Fatalf("the agent's line is missing in\n%s", instructions)
 	}
 	agent := exec.CommandContext(t.Context(), "sh", "-c", "exec "+line[1])
-	agent.Dir, agent.Env = strings.TrimSpace(shell("pwd")), []string{"PATH=" + testenv.Programs(t)}
+	agent.Dir = strings.TrimSpace(shell("pwd"))
+	agent.Env = []string{"PATH=" + testenv.Programs(t)}
 	if err := agent.Start(); err != nil {
 		t.Fatal(err)
 	}
@@ -135,7 +136,8 @@ func devShellWith(t *testing.T, flags ...string) (run func(commands string) stri
 	return func(commands string) string {
 		t.Helper()
 		shell := exec.CommandContext(t.Context(), "bash", "-e", "-o", "pipefail", "-c", commands)
-		shell.Dir, shell.Env = dir, env
+		shell.Dir = dir
+		shell.Env = env
 		printed, err := shell.CombinedOutput()
 		if err != nil {
 			t.Fatalf("%v\n%s\nprints\n%s", err, commands, printed)

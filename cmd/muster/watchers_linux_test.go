@@ -134,7 +134,8 @@ func TestTenThousandWatchers(t *testing.T) {
 
 	for i := range 5 {
 		k := watchers/8 + watchers/16*i
-		locals, began := store.locals.Load(), time.Now()
+		locals := store.locals.Load()
+		began := time.Now()
 		must(t, node.Update(ctx, func(tx *state.Tx) error { return putSettings(tx, k, k+1) }))
 		select {
 		case line := <-woke:
@@ -149,7 +150,8 @@ func TestTenThousandWatchers(t *testing.T) {
 			t.Errorf("%d queries read the state again after one write", n)
 		}
 	}
-	locals, began := store.locals.Load(), time.Now()
+	locals := store.locals.Load()
+	began := time.Now()
 	const commits = 300
 	for i := range commits {
 		must(t, r.nodes.Node(i%3).Update(ctx, func(tx *state.Tx) error {

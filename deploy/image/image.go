@@ -57,7 +57,8 @@ func Write(w io.Writer, c Config) error {
 	if err != nil {
 		return err
 	}
-	configName, layerName := fmt.Sprintf("%x.json", sha256.Sum256(config)), digest+".tar"
+	configName := fmt.Sprintf("%x.json", sha256.Sum256(config))
+	layerName := digest + ".tar"
 	manifest, err := json.Marshal([]any{map[string]any{"Config": configName, "RepoTags": []string{Name(c.Version)}, "Layers": []string{layerName}}})
 	if err != nil {
 		return err
@@ -67,7 +68,8 @@ func Write(w io.Writer, c Config) error {
 
 // describe returns the OCI configuration of an image with one layer.
 func (c Config) describe(layerDigest string) map[string]any {
-	created, none := c.Created.UTC().Format(time.RFC3339), struct{}{}
+	created := c.Created.UTC().Format(time.RFC3339)
+	none := struct{}{}
 	return map[string]any{
 		"os": "linux", "architecture": c.Arch, "created": created,
 		"config": map[string]any{

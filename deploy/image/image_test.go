@@ -15,7 +15,8 @@ import (
 // input writes the files of an image into a new directory.
 func input(t *testing.T, mode os.FileMode) Config {
 	t.Helper()
-	dir, agent := t.TempDir(), t.TempDir()
+	dir := t.TempDir()
+	agent := t.TempDir()
 	for path, text := range map[string]string{
 		dir + "/muster": "program", dir + "/cas": "-----BEGIN CERTIFICATE-----\n", agent + "/SHA256SUMS": "sums", agent + "/agent.deb": "package",
 	} {

@@ -15,10 +15,12 @@ import (
 // testPermissions also checks that a refusal closes the channel but not the connection.
 func testPermissions(t *testing.T, b *broker) {
 	o := b.orchestrator(t)
-	me, other := b.newAgent(t, "perm1"), b.newAgent(t, "perm10")
+	me := b.newAgent(t, "perm1")
+	other := b.newAgent(t, "perm10")
 	must(t, bus.DeclareAgentQueue(t.Context(), o, me.id))
 	must(t, bus.DeclareAgentQueue(t.Context(), o, other.id))
-	mine, others := bus.AgentQueue(me.id), bus.AgentQueue(other.id)
+	mine := bus.AgentQueue(me.id)
+	others := bus.AgentQueue(other.id)
 	conn := b.raw(t, me)
 	for _, c := range []struct {
 		name    string
@@ -87,7 +89,8 @@ func consumeRaw(ch *amqp.Channel, queue string) error {
 }
 
 func testTopicPermissions(t *testing.T, b *broker) {
-	o, a := b.orchestrator(t), b.newAgent(t, "1")
+	o := b.orchestrator(t)
+	a := b.newAgent(t, "1")
 	must(t, bus.DeclareAgentQueue(t.Context(), o, a.id))
 	s := b.dial(t, a)
 	for _, c := range []struct {
@@ -165,7 +168,8 @@ func testEnrollPermissions(t *testing.T, b *broker) {
 }
 
 func testLogin(t *testing.T, b *broker) {
-	a, token := b.newAgent(t, "login1"), b.newToken(t, "logintok")
+	a := b.newAgent(t, "login1")
+	token := b.newToken(t, "logintok")
 	sign := func(user string, counter uint64, at time.Time, by *agent) string {
 		password, err := wire.SignLogin(user, counter, at, by.key)
 		must(t, err)

@@ -243,7 +243,8 @@ func testBounds(t *testing.T, b *broker) {
 }
 
 func testExclusive(t *testing.T, b *broker) {
-	owner, other := b.raw(t, nil), b.raw(t, nil)
+	owner := b.raw(t, nil)
+	other := b.raw(t, nil)
 	ch := rawChannel(t, owner)
 	_, err := ch.QueueDeclare("excl.q", false, false, true, false, nil)
 	must(t, err)

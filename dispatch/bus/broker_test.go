@@ -132,13 +132,15 @@ func (b *broker) connect(t testing.TB, cfg bus.Config) *bus.Session {
 // raw connects with the AMQP library directly.
 func (b *broker) raw(t testing.TB, a *agent) *amqp.Connection {
 	t.Helper()
-	url, sasl := b.trustedURL, []amqp.Authentication(nil)
+	url := b.trustedURL
+	sasl := []amqp.Authentication(nil)
 	if a != nil {
 		user, password, err := a.login(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
-		url, sasl = b.agentURL, []amqp.Authentication{&amqp.PlainAuth{Username: user, Password: password}}
+		url = b.agentURL
+		sasl = []amqp.Authentication{&amqp.PlainAuth{Username: user, Password: password}}
 	}
 	c, err := amqp.DialConfig(url, amqp.Config{SASL: sasl, Locale: "en_US"})
 	if err != nil {
@@ -176,7 +178,8 @@ func newHubBroker(t testing.TB, change func(*hub.Config)) (*broker, *hub.Hub) {
 		change(&cfg)
 	}
 	h := hub.New(cfg)
-	agents, trusted := listen(t), listen(t)
+	agents := listen(t)
+	trusted := listen(t)
 	var wg sync.WaitGroup
 	wg.Go(func() { _ = h.Serve(context.Background(), agents, nil) })
 	wg.Go(func() { _ = h.ServeTrusted(context.Background(), trusted) })
@@ -258,7 +261,8 @@ func must(t testing.TB, err error) {
 }
 
 func testOrders(t *testing.T, b *broker) {
-	o, a := b.orchestrator(t), b.newAgent(t, "orders1")
+	o := b.orchestrator(t)
+	a := b.newAgent(t, "orders1")
 	must(t, bus.DeclareAgentQueue(t.Context(), o, a.id))
 	must(t, bus.DeclareAgentQueue(t.Context(), o, a.id)) // idempotent
 	must(t, o.Publish(t.Context(), bus.ExchangeOrders, a.id, true, []byte("first")))
@@ -285,7 +289,8 @@ func testOrders(t *testing.T, b *broker) {
 
 // testAcksWhileConsumerEnds checks that the connection survives acknowledgements that race with the end of their consumer.
 func testAcksWhileConsumerEnds(t *testing.T, b *broker) {
-	o, a := b.orchestrator(t), b.newAgent(t, "ending1")
+	o := b.orchestrator(t)
+	a := b.newAgent(t, "ending1")
 	must(t, bus.DeclareAgentQueue(t.Context(), o, a.id))
 	held := make([]bus.Delivery, 10)
 	for range held {
@@ -311,7 +316,8 @@ func testAcksWhileConsumerEnds(t *testing.T, b *broker) {
 }
 
 func testAgentMessages(t *testing.T, b *broker) {
-	o, a := b.orchestrator(t), b.newAgent(t, "talk1")
+	o := b.orchestrator(t)
+	a := b.newAgent(t, "talk1")
 	s := b.dial(t, a)
 	replies, err := o.Consume(t.Context(), bus.QueueReplies, 10)
 	must(t, err)
@@ -336,10 +342,13 @@ func testAgentMessages(t *testing.T, b *broker) {
 }
 
 func testEnrollment(t *testing.T, b *broker) {
-	o, token := b.orchestrator(t), b.newToken(t, "tok1")
+	o := b.orchestrator(t)
+	token := b.newToken(t, "tok1")
 	enrollments, err := o.Consume(t.Context(), bus.QueueEnrollments, 1)
 	must(t, err)
-	first, second := b.dial(t, token), b.dial(t, token) // many machines may hold one token
+	// many machines may hold one token
+	first := b.dial(t, token)
+	second := b.dial(t, token)
 	for i, s := range []*bus.Session{first, second} {
 		queue, err := bus.DeclareEnrollReplyQueue(t.Context(), s, token.id, fmt.Sprintf("a%d", i))
 		must(t, err)
@@ -408,9 +417,11 @@ func testConcurrent(t *testing.T, b *broker) {
 		wg.Go(func() {
 			for i := range each {
 				// Every second message is returned and must reach its own publisher.
-				key, want := "conc1", error(nil)
+				key := "conc1"
+				want := error(nil)
 				if i%2 == 1 {
-					key, want = "unknown", bus.ErrReturned
+					key = "unknown"
+					want = bus.ErrReturned
 				} else {
 					slots <- struct{}{}
 				}

@@ -280,7 +280,8 @@ func (c *Conn) dialRound(ctx context.Context, at int) (*Session, int, error) {
 func (c *Conn) dial(ctx context.Context, e endpoint) (*Session, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
-	user, password := e.user, e.password
+	user := e.user
+	password := e.password
 	if c.cfg.Login != nil {
 		var err error
 		if user, password, err = c.cfg.Login(ctx); err != nil {

@@ -87,7 +87,8 @@ func (p *probe) run(ctx context.Context) (all []Check) {
 			cancel()
 			failed = check.Result == CheckFailed
 		}
-		check.Bus, check.Name = p.e.addr, stage.name
+		check.Bus = p.e.addr
+		check.Name = stage.name
 		all = append(all, check)
 	}
 	if p.session != nil {
@@ -106,8 +107,11 @@ func (p *probe) resolve(ctx context.Context) Check {
 	if err != nil {
 		return Failed(err, "Correct the setting proxy, or HTTPS_PROXY.")
 	}
-	if p.peer, p.addr = "bus", p.e.addr; p.via != nil { // the proxy resolves the name of the bus
-		p.peer, p.addr = "proxy", proxyAddress(p.via)
+	p.peer = "bus"
+	p.addr = p.e.addr
+	if p.via != nil { // the proxy resolves the name of the bus
+		p.peer = "proxy"
+		p.addr = proxyAddress(p.via)
 	}
 	host, _, _ := net.SplitHostPort(p.addr)
 	found, err := net.DefaultResolver.LookupHost(ctx, host)
@@ -119,7 +123,8 @@ func (p *probe) resolve(ctx context.Context) Check {
 
 func (p *probe) connect(ctx context.Context) Check {
 	var err error
-	switch p.conn, err = new(net.Dialer).DialContext(ctx, "tcp", p.addr); {
+	p.conn, err = new(net.Dialer).DialContext(ctx, "tcp", p.addr)
+	switch {
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return Failed(err, "Check the port, and that the "+p.peer+" runs and listens on "+p.addr+".")
 	case err != nil:

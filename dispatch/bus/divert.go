@@ -27,7 +27,9 @@ func Divert(ctx context.Context, s *Session, key string) (<-chan Delivery, error
 	name := "muster.diverted." + rand.Text()
 	err := s.call(ctx, func(ch *amqp.Channel) error {
 		args := bounded(divertedLength, presenceTTL)
-		args["x-max-length-bytes"], args["x-expires"] = int64(divertedBytes), presenceTTL.Milliseconds() // in case Consume fails
+		// In case Consume fails.
+		args["x-max-length-bytes"] = int64(divertedBytes)
+		args["x-expires"] = presenceTTL.Milliseconds()
 		if _, err := ch.QueueDeclare(name, false, true, true, false, args); err != nil {
 			return err
 		}

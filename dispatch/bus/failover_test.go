@@ -38,7 +38,8 @@ func TestFailover(t *testing.T) {
 	second.keys.mu.Lock()
 	second.keys.agents[a.id] = first.keys.agents[a.id]
 	second.keys.mu.Unlock()
-	o1, o2 := first.orchestrator(t), second.orchestrator(t)
+	o1 := first.orchestrator(t)
+	o2 := second.orchestrator(t)
 	for _, o := range []*bus.Session{o1, o2} {
 		must(t, bus.DeclareAgentQueue(t.Context(), o, a.id))
 	}

@@ -175,7 +175,8 @@ func TestRunStops(t *testing.T) {
 	want := errors.New("stop")
 	calls := 0
 	err = c.Run(t.Context(), func(context.Context, *bus.Session) error {
-		if calls++; calls < 3 {
+		calls++
+		if calls < 3 {
 			return errors.New("try again")
 		}
 		return fmt.Errorf("wrapped: %w", bus.Stop(want))

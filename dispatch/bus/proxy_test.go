@@ -110,7 +110,8 @@ func socksProxy(t *testing.T, target string) string {
 
 func TestProxies(t *testing.T) {
 	target := echo(t)
-	web, socks := connectProxy(t, target), socksProxy(t, target)
+	web := connectProxy(t, target)
+	socks := socksProxy(t, target)
 	mute := server(t, func(c net.Conn) { _, _ = io.Copy(io.Discard, c) })
 	chatty := server(t, func(c net.Conn) { _, _ = io.WriteString(c, strings.Repeat("x", maxAnswer+1)) })
 	other := server(t, func(c net.Conn) { _, _ = io.WriteString(c, "220 smtp.example\r\n\r\n") })

@@ -15,7 +15,8 @@ func newRabbitBroker(t testing.TB) *broker {
 	b := &broker{rabbit: true, keys: newKeys()}
 	b.policy = bus.NewPolicy(b.keys, bus.PolicyOptions{})
 	r := rabbittest.Start(t, rabbitauth.Handler(b.policy, nil))
-	b.agentURL, b.trustedURL = r.AgentURL, r.URL
+	b.agentURL = r.AgentURL
+	b.trustedURL = r.URL
 	b.disconnect = func(t *testing.T, user string) {
 		r.Ctl(t, "close_all_user_connections", user, "revoked")
 	}

@@ -129,9 +129,11 @@ func validID(s string) bool {
 // the start of each session, since an embedded hub loses them when it restarts.
 func Declare(ctx context.Context, s *Session) error {
 	err := s.call(ctx, func(ch *amqp.Channel) error {
-		shared, args := ExchangeAgents, map[string]amqp.Table{}
+		shared := ExchangeAgents
+		args := map[string]amqp.Table{}
 		if s.CanDivert() {
-			shared, args[ExchangeAgents] = exchangeShared, amqp.Table{"alternate-exchange": exchangeShared}
+			shared = exchangeShared
+			args[ExchangeAgents] = amqp.Table{"alternate-exchange": exchangeShared}
 		}
 		for _, e := range []struct{ name, kind string }{
 			{ExchangeOrders, amqp.ExchangeDirect}, {ExchangeBroadcast, amqp.ExchangeTopic},

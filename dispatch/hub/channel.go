@@ -189,7 +189,9 @@ func (ch *channel) flow(d *decoder) *amqpError {
 }
 
 func (ch *channel) qos(d *decoder) *amqpError {
-	size, count, global := d.long(), d.short(), d.octet()&1 != 0
+	size := d.long()
+	count := d.short()
+	global := d.octet()&1 != 0
 	if e := syntax(d); e != nil {
 		return e
 	}
@@ -282,7 +284,8 @@ func (ch *channel) settle(id methodID, d *decoder) *amqpError {
 	case basicAck:
 		multiple = bits&1 != 0
 	case basicNack:
-		multiple, requeue = bits&1 != 0, bits&2 != 0
+		multiple = bits&1 != 0
+		requeue = bits&2 != 0
 	case basicReject:
 		requeue = bits&1 != 0
 	}

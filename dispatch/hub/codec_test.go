@@ -48,7 +48,8 @@ func TestTable(t *testing.T) {
 	}
 	for _, text := range []string{"?", "S\x00\x00\x00\x03ab", "S\xff\xff\xff\xffab", "A\x00\x00\x00\x01t", "l\x00", ""} {
 		d := decoder{b: []byte(text)}
-		if got := d.field(0); d.err == nil {
+		got := d.field(0)
+		if d.err == nil {
 			t.Errorf("%q: %v", text, got)
 		}
 	}

@@ -255,7 +255,8 @@ func (c *conn) expect(br *bufio.Reader, want methodID) (*decoder, error) {
 // login handles connection.start-ok.
 func (c *conn) login(ctx context.Context, d *decoder) error {
 	props := d.table()
-	mechanism, response := d.shortstr(), d.longstr()
+	mechanism := d.shortstr()
+	response := d.longstr()
 	d.shortstr() // locale
 	if d.err != nil {
 		return amqpErrorf(codeSyntaxError, "connection.start-ok: %s", d.err)
@@ -305,7 +306,9 @@ func (c *conn) countRefusedLogin() {
 
 // applyTuning handles connection.tune-ok.
 func (c *conn) applyTuning(d *decoder) error {
-	channels, frames, hb := d.short(), d.long(), d.short()
+	channels := d.short()
+	frames := d.long()
+	hb := d.short()
 	if d.err != nil {
 		return amqpErrorf(codeSyntaxError, "connection.tune-ok: %s", d.err)
 	}

@@ -270,7 +270,8 @@ func (ch *channel) exchangeDelete(d *decoder) *amqpError {
 	d.short()
 	name := d.shortstr()
 	bits := d.octet()
-	ifUnused, noWait := bits&1 != 0, bits&2 != 0
+	ifUnused := bits&1 != 0
+	noWait := bits&2 != 0
 	if e := syntax(d); e != nil {
 		return e
 	}

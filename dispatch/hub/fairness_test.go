@@ -50,7 +50,8 @@ func publishAll(t *testing.T, ch *amqp.Channel, agent string, n int, m amqp.Publ
 // patient returns bounds that allow many messages per second.
 func patient() limits.Limits {
 	l := limits.Default()
-	l.MessagesPerSecond, l.BytesPerSecond = 1e6, 1<<31
+	l.MessagesPerSecond = 1e6
+	l.BytesPerSecond = 1 << 31
 	return l
 }
 

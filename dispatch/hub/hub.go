@@ -292,7 +292,8 @@ func (h *Hub) Kill() { h.stop(func(c *conn) { c.abort() }) }
 func (h *Hub) stop(with func(*conn)) {
 	h.mu.Lock()
 	h.closed = true
-	conns, listeners := slices.Collect(maps.Keys(h.conns)), slices.Collect(maps.Keys(h.listeners))
+	conns := slices.Collect(maps.Keys(h.conns))
+	listeners := slices.Collect(maps.Keys(h.listeners))
 	h.mu.Unlock()
 	for _, c := range conns { // before the listeners, whose end would make Serve close the connections
 		with(c)
@@ -340,7 +341,8 @@ func (h *Hub) Stats() Stats {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	s := h.stats
-	s.Connections, s.Queues = len(h.conns), len(h.queues)
+	s.Connections = len(h.conns)
+	s.Queues = len(h.queues)
 	for _, q := range h.queues {
 		s.Ready += len(q.ready)
 		s.Unacked += q.unacked

@@ -50,8 +50,10 @@ func start(t testing.TB, cfg hub.Config, config *tls.Config) *running {
 	t.Helper()
 	cfg.Auth = fakeAuth{}
 	r := &running{Hub: hub.New(cfg), served: make(chan error, 2)}
-	agents, trusted := listen(t), listen(t)
-	r.agents, r.trusted = agents.Addr().String(), trusted.Addr().String()
+	agents := listen(t)
+	trusted := listen(t)
+	r.agents = agents.Addr().String()
+	r.trusted = trusted.Addr().String()
 	var wg sync.WaitGroup
 	wg.Go(func() { r.served <- r.Serve(context.Background(), agents, config) })
 	wg.Go(func() { r.served <- r.ServeTrusted(context.Background(), trusted) })

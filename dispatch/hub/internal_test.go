@@ -17,7 +17,10 @@ func fuzzChannel(t testing.TB, user string) *channel {
 	t.Helper()
 	h := New(Config{})
 	here, there := net.Pipe()
-	t.Cleanup(func() { _, _ = here.Close(), there.Close() })
+	t.Cleanup(func() {
+		_ = here.Close()
+		_ = there.Close()
+	})
 	c := newConn(h, here, nil, user == bus.UserOrchestrator)
 	c.identity, _ = bus.ParseUser(user)
 	h.queues["agent.1"] = &queue{name: "agent.1", maxLength: -1, bindings: make(map[binding]bool), payer: payer{shares: h.toAgents, path: []string{"agent.1"}}}
@@ -107,7 +110,8 @@ func TestAssemblingIsBounded(t *testing.T) {
 	for i := range 4 {
 		ch := newChannel(c, uint16(i+1))
 		ch.incoming = &incoming{headed: true, size: 1000}
-		if last = ch.content(frame{kind: frameBody, payload: make([]byte, 900)}); last != nil {
+		last = ch.content(frame{kind: frameBody, payload: make([]byte, 900)})
+		if last != nil {
 			break
 		}
 	}

@@ -90,7 +90,8 @@ type connKey struct{}
 // accepts streams, they also accept wire.StreamProtocol. Other clients get no list of protocols, since TLS would refuse those that
 // name another one.
 func (h *Hub) serverTLS(config *tls.Config) *tls.Config {
-	all, streams := config.Clone(), config.Clone()
+	all := config.Clone()
+	streams := config.Clone()
 	streams.NextProtos = []string{wire.StreamProtocol}
 	all.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		ctx := hello.Context()

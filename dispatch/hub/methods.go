@@ -179,9 +179,14 @@ type (
 
 func (d *decoder) exchangeDeclare() (a exchangeDeclareArgs) {
 	d.short()
-	a.name, a.kind = d.shortstr(), d.shortstr()
+	a.name = d.shortstr()
+	a.kind = d.shortstr()
 	bits := d.octet()
-	a.passive, a.durable, a.autoDelete, a.internal, a.noWait = bits&1 != 0, bits&2 != 0, bits&4 != 0, bits&8 != 0, bits&16 != 0
+	a.passive = bits&1 != 0
+	a.durable = bits&2 != 0
+	a.autoDelete = bits&4 != 0
+	a.internal = bits&8 != 0
+	a.noWait = bits&16 != 0
 	a.args = d.table()
 	return a
 }
@@ -190,14 +195,20 @@ func (d *decoder) queueDeclare() (a queueDeclareArgs) {
 	d.short()
 	a.name = d.shortstr()
 	bits := d.octet()
-	a.passive, a.durable, a.exclusive, a.autoDelete, a.noWait = bits&1 != 0, bits&2 != 0, bits&4 != 0, bits&8 != 0, bits&16 != 0
+	a.passive = bits&1 != 0
+	a.durable = bits&2 != 0
+	a.exclusive = bits&4 != 0
+	a.autoDelete = bits&8 != 0
+	a.noWait = bits&16 != 0
 	a.args = d.table()
 	return a
 }
 
 func (d *decoder) bind() (a bindArgs) {
 	d.short()
-	a.queue, a.exchange, a.key = d.shortstr(), d.shortstr(), d.shortstr()
+	a.queue = d.shortstr()
+	a.exchange = d.shortstr()
+	a.key = d.shortstr()
 	a.noWait = d.octet()&1 != 0
 	a.args = d.table()
 	return a
@@ -206,25 +217,33 @@ func (d *decoder) bind() (a bindArgs) {
 // unbind decodes queue.unbind, which has no no-wait bit.
 func (d *decoder) unbind() (a bindArgs) {
 	d.short()
-	a.queue, a.exchange, a.key = d.shortstr(), d.shortstr(), d.shortstr()
+	a.queue = d.shortstr()
+	a.exchange = d.shortstr()
+	a.key = d.shortstr()
 	a.args = d.table()
 	return a
 }
 
 func (d *decoder) consume() (a consumeArgs) {
 	d.short()
-	a.queue, a.tag = d.shortstr(), d.shortstr()
+	a.queue = d.shortstr()
+	a.tag = d.shortstr()
 	bits := d.octet()
-	a.noLocal, a.noAck, a.exclusive, a.noWait = bits&1 != 0, bits&2 != 0, bits&4 != 0, bits&8 != 0
+	a.noLocal = bits&1 != 0
+	a.noAck = bits&2 != 0
+	a.exclusive = bits&4 != 0
+	a.noWait = bits&8 != 0
 	a.args = d.table()
 	return a
 }
 
 func (d *decoder) publish() (a publishArgs) {
 	d.short()
-	a.exchange, a.key = d.shortstr(), d.shortstr()
+	a.exchange = d.shortstr()
+	a.key = d.shortstr()
 	bits := d.octet()
-	a.mandatory, a.immediate = bits&1 != 0, bits&2 != 0
+	a.mandatory = bits&1 != 0
+	a.immediate = bits&2 != 0
 	return a
 }
 
@@ -257,7 +276,8 @@ func contentHeader(payload []byte) (size uint64, p properties, err error) {
 	if flags&1 != 0 {
 		return 0, p, fmt.Errorf("more than one word of property flags")
 	}
-	if d.properties(flags, &p); d.err != nil {
+	d.properties(flags, &p)
+	if d.err != nil {
 		return 0, p, d.err
 	}
 	if len(d.b) > 0 {
@@ -283,7 +303,8 @@ func (d *decoder) properties(flags uint16, p *properties) {
 			if err != nil && d.err == nil {
 				d.fail(amqpErrorf(codePreconditionFailed, "invalid expiration %q", text))
 			}
-			p.expiration, p.expires = time.Duration(ms)*time.Millisecond, true
+			p.expiration = time.Duration(ms) * time.Millisecond
+			p.expires = true
 		case 6: // timestamp
 			d.longlong()
 		case 4:

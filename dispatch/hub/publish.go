@@ -97,7 +97,9 @@ func (ch *channel) header(in *incoming, payload []byte) *amqpError {
 	if props.userID != "" && props.userID != user && !ch.conn.trusted {
 		return amqpErrorf(codePreconditionFailed, "user_id property set to '%.80s' but authenticated user was '%s'", props.userID, user)
 	}
-	in.headed, in.size, in.props = true, size, props
+	in.headed = true
+	in.size = size
+	in.props = props
 	ch.hold(messageOverhead + len(props.raw))
 	if size == 0 {
 		ch.complete(in)
@@ -110,7 +112,8 @@ func (ch *channel) complete(in *incoming) {
 	ch.dropIncoming()
 	m := &message{exchange: in.exchange, key: in.key, props: in.props.raw, body: in.body, payer: ch.conn.payer,
 		ttl: in.props.expiration, hasTTL: in.props.expires}
-	h, beat := ch.conn.hub, ch.conn.peekHeartbeat(m)
+	h := ch.conn.hub
+	beat := ch.conn.peekHeartbeat(m)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.stats.Published++

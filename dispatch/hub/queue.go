@@ -174,7 +174,8 @@ type consumer struct {
 
 // setArgs validates and applies the arguments of a declaration.
 func (q *queue) setArgs(args table) *amqpError {
-	q.args, q.maxLength = args, -1
+	q.args = args
+	q.maxLength = -1
 	for key, value := range args {
 		n, isInt := value.(int64)
 		switch key {
@@ -187,7 +188,8 @@ func (q *queue) setArgs(args table) *amqpError {
 			if !isInt || n < 0 || n > int64(1000*time.Hour/time.Millisecond) {
 				return amqpErrorf(codePreconditionFailed, "invalid arg '%s' for queue '%s'", key, q.name)
 			}
-			q.ttl, q.hasTTL = time.Duration(n)*time.Millisecond, true
+			q.ttl = time.Duration(n) * time.Millisecond
+			q.hasTTL = true
 		case "x-overflow":
 			if value != "drop-head" {
 				return amqpErrorf(codePreconditionFailed, "invalid arg 'x-overflow' for queue '%s': only drop-head is supported", q.name)
@@ -288,9 +290,11 @@ func (h *Hub) enqueue(q *queue, m *message) {
 	now := time.Now()
 	e := entry{msg: m, seq: q.nextSeq}
 	q.nextSeq++
-	ttl, hasTTL := q.ttl, q.hasTTL
+	ttl := q.ttl
+	hasTTL := q.hasTTL
 	if m.hasTTL && (!hasTTL || m.ttl < ttl) {
-		ttl, hasTTL = m.ttl, true
+		ttl = m.ttl
+		hasTTL = true
 	}
 	if hasTTL {
 		e.expires = now.Add(ttl)
@@ -410,7 +414,8 @@ func (h *Hub) deleteQueue(q *queue) int {
 		q.count(e.msg, -1)
 	}
 	n := len(q.ready)
-	q.consumers, q.ready = nil, nil
+	q.consumers = nil
+	q.ready = nil
 	return n
 }
 

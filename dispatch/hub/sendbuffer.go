@@ -76,7 +76,8 @@ func (s *sendBuffer) setPayer(p *payer) {
 func (s *sendBuffer) discard() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.closed, s.buf = true, nil
+	s.closed = true
+	s.buf = nil
 	s.hold(-s.held)
 }
 
@@ -103,8 +104,10 @@ func (s *sendBuffer) close() {
 func (s *sendBuffer) take(spare []byte) (buf []byte, closed, stalled bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	buf, s.buf = s.buf, spare[:0]
-	stalled, s.stalled = s.stalled, false
+	buf = s.buf
+	s.buf = spare[:0]
+	stalled = s.stalled
+	s.stalled = false
 	return buf, s.closed, stalled
 }
 

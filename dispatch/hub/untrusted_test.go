@@ -88,7 +88,11 @@ func nested(n int) string {
 func TestLimits(t *testing.T) {
 	t.Parallel()
 	bounds := limits.Default()
-	bounds.Connections, bounds.ConnectionsPerToken, bounds.Channels, bounds.QueuesPerConnection, bounds.MessageBytes = 3, 2, 2, 1, 1000
+	bounds.Connections = 3
+	bounds.ConnectionsPerToken = 2
+	bounds.Channels = 2
+	bounds.QueuesPerConnection = 1
+	bounds.MessageBytes = 1000
 	h := start(t, hub.Config{Limits: bounds}, nil)
 	first := dial(t, h.agents, "enroll.1")
 	second := dial(t, h.agents, "enroll.1")

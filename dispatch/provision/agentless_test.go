@@ -39,10 +39,11 @@ func TestAgentlessHostIsReadyAfterDoneAndItsTokenEnrollsNothing(t *testing.T) {
 		pass(time.Second)
 		w.report(id, "started")
 		w.want(model.HostProvisioning, model.InstanceStarting, "its first boot is to report done")
-		if err := w.db.Update(context.Background(), func(tx *state.Tx) error {
+		err := w.db.Update(context.Background(), func(tx *state.Tx) error {
 			_, err := orchestrate.Enroll(tx, orchestrate.Enrollment{TokenID: h.tokens[id], AgentID: "a", PublicKey: make([]byte, 32), SealingKey: make([]byte, 32), Name: "a"})
 			return err
-		}); err == nil {
+		})
+		if err == nil {
 			w.t.Error("an agent has enrolled")
 		}
 		w.report(id, "done")

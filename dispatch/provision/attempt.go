@@ -50,7 +50,8 @@ func (j *job) attempt(ctx context.Context, view *state.View, w *model.MachineWor
 	defer cancel()
 	limit := time.AfterFunc(j.cfg.CallTimeout, cancel)
 	defer limit.Stop()
-	a.call.Epoch, a.call.Term = j.cfg.Epoch, j.cfg.Term
+	a.call.Epoch = j.cfg.Epoch
+	a.call.Term = j.cfg.Term
 	a.call.OnProgress = func(step drivers.Step, text string) {
 		limit.Reset(j.cfg.CallTimeout)
 		j.progress.report(string(step), text)
@@ -63,7 +64,8 @@ func (j *job) attempt(ctx context.Context, view *state.View, w *model.MachineWor
 		return a.failed(fmt.Errorf("the platform did not answer within %s", j.cfg.CallTimeout))
 	}
 	failure := a.failed(err)
-	failure.Handle, failure.Gone = answer.Handle, answer.Gone
+	failure.Handle = answer.Handle
+	failure.Gone = answer.Gone
 	j.cfg.Log.Warn("a driver failed", "instance", j.id, "host", w.Name, "do", w.Do, "attempt", w.Attempts+1, "final", failure.Final, "error", failure.Error)
 	return failure
 }
@@ -213,7 +215,8 @@ func (a *attempt) awaitAgent(ctx context.Context) result {
 		a.progress.report(a.w.Stage, "the state of the machine is unknown: "+err.Error())
 		return result{Next: a.w.Step}
 	}
-	answer, text := resultOf(m), ""
+	answer := resultOf(m)
+	text := ""
 	answer.Next = a.w.Step
 	switch m.State {
 	case drivers.Stopped:
@@ -222,7 +225,8 @@ func (a *attempt) awaitAgent(ctx context.Context) result {
 	case drivers.Paused:
 		text = withReason("the machine is paused", m) + " (muster machine resume HOST)"
 	case drivers.Running:
-		answer.Next, answer.Booted = model.StepEnroll, a.w.Do == model.ActionAttach
+		answer.Next = model.StepEnroll
+		answer.Booted = a.w.Do == model.ActionAttach
 		if time.Since(a.w.Since) > silenceLimit && m.Properties["ip.eth0"] == "" && (a.cfg.ConsoleTail == nil || a.cfg.ConsoleTail(a.id) == "") {
 			text = m.Reason
 		}
@@ -230,7 +234,8 @@ func (a *attempt) awaitAgent(ctx context.Context) result {
 			text = a.cfg.loopbackWarning()
 		}
 	}
-	if text = cmp.Or(a.question, text); text != "" || a.w.Progress != "" {
+	text = cmp.Or(a.question, text)
+	if text != "" || a.w.Progress != "" {
 		a.progress.report(a.w.Stage, text)
 	}
 	return answer
@@ -323,17 +328,21 @@ func (a *attempt) power(ctx context.Context) (result, error) {
 	if err != nil && a.w.Step == model.StepCall {
 		return result{Next: model.StepBoot}, nil //nolint:nilerr // only the query is repeated, not the action
 	}
-	answer, wanted := resultOf(m), orchestrate.StateAfter(a.w.Do)
+	answer := resultOf(m)
+	wanted := orchestrate.StateAfter(a.w.Do)
 	switch limit := a.driver.Describe().StopWithin; {
 	case err != nil, answer.Final:
 	case answer.State == wanted && a.w.Do == model.ActionReboot && agents.AwaitsRestart(a.view, a.w.HostID, a.w.Begun):
-		if answer.Next = model.StepBoot; !a.w.Since.IsZero() && time.Since(a.w.Since) >= patch.DefaultTimeout {
-			answer.Error, answer.Final = fmt.Sprintf("reboot: the agent is not back after %s: see muster machine console", patch.DefaultTimeout), true
+		answer.Next = model.StepBoot
+		if !a.w.Since.IsZero() && time.Since(a.w.Since) >= patch.DefaultTimeout {
+			answer.Error = fmt.Sprintf("reboot: the agent is not back after %s: see muster machine console", patch.DefaultTimeout)
+			answer.Final = true
 		}
 	case answer.State == wanted:
 		a.cleanUpAfterStop(ctx, wanted)
 	case limit > 0 && !a.w.Since.IsZero() && time.Since(a.w.Since) >= limit:
-		answer.Error, answer.Final = fmt.Sprintf("%s: the machine is %s after %s, not %s", a.w.Do, answer.State, limit, wanted), true
+		answer.Error = fmt.Sprintf("%s: the machine is %s after %s, not %s", a.w.Do, answer.State, limit, wanted)
+		answer.Final = true
 		if a.w.Do == model.ActionStop {
 			answer.Error += "; muster machine off turns it off at once"
 		}
@@ -359,9 +368,11 @@ func resultOf(m drivers.Machine) result {
 	}}
 	switch m.State {
 	case drivers.Gone:
-		answer.Error, answer.Final = orchestrate.DeletedOnPlatform, true
+		answer.Error = orchestrate.DeletedOnPlatform
+		answer.Final = true
 	case drivers.Failed:
-		answer.Error, answer.Final = withReason("the platform reports that the machine failed", m), true
+		answer.Error = withReason("the platform reports that the machine failed", m)
+		answer.Final = true
 	}
 	return answer
 }

@@ -38,18 +38,24 @@ func (d DriverQueries) callOf(r state.Reader, w *model.MachineWork) (drivers.Dri
 	if !ok {
 		return nil, c, model.Errorf(model.Conflict, "the machine was not made by a platform")
 	}
-	c.Key, c.Handle, c.Properties, c.Begun = w.InstanceID, w.Handle, propertyMap(w.Properties), w.Begun
+	c.Key = w.InstanceID
+	c.Handle = w.Handle
+	c.Properties = propertyMap(w.Properties)
+	c.Begun = w.Begun
 	if i, ok := state.Get[model.InstanceRow](r, w.HostID); ok && i.ID == w.InstanceID {
-		c.Handle, c.Properties = i.Handle, propertyMap(i.Properties)
+		c.Handle = i.Handle
+		c.Properties = propertyMap(i.Properties)
 	}
-	given, owners := map[string]bool{}, settingOwners(r, p, w.HostID)
+	given := map[string]bool{}
+	owners := settingOwners(r, p, w.HostID)
 	for _, owner := range owners {
 		all, err := plan.ResolveAt(r, owner)
 		if err != nil {
 			return nil, c, fmt.Errorf("resolve the settings: %w", err)
 		}
 		for _, e := range all {
-			c.Settings[e.Key], given[e.Key] = e.Value, e.Owner.ID != ""
+			c.Settings[e.Key] = e.Value
+			given[e.Key] = e.Owner.ID != ""
 		}
 	}
 	class := cmp.Or(w.Class, p.Document.Driver.ClassName)

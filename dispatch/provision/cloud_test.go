@@ -57,7 +57,8 @@ func TestMachinesOfACloudAreReplacedAndCheckedWithoutEvents(t *testing.T) {
 		pass(5 * time.Minute)
 		w.want(model.HostReady, model.InstanceStopped, "")
 		before := w.fake.count("status")
-		if pass(time.Hour); w.fake.count("status")-before > 12 {
+		pass(time.Hour)
+		if w.fake.count("status")-before > 12 {
 			t.Errorf("the status was asked for %d times in an hour", w.fake.count("status")-before)
 		}
 	})

@@ -49,7 +49,8 @@ func TestChangingPropertiesCauseNoFloodOfCommits(t *testing.T) {
 			return drivers.Machine{State: drivers.Preparing, Properties: map[string]string{"name": fmt.Sprint(min(calls.Add(1), 100))}}, nil
 		}
 		w.provision()
-		if pass(10 * time.Second); calls.Load() > 10 {
+		pass(10 * time.Second)
+		if calls.Load() > 10 {
 			w.t.Errorf("%d calls", calls.Load())
 		}
 	})

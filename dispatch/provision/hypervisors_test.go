@@ -42,7 +42,8 @@ func newAgentSite(t *testing.T) *agentSite {
 		h, err := orchestrate.CreateHost(tx, s.Org, s.Env, model.Host{Name: "web2", Platform: new("hv1"), Distribution: new("os")})
 		s.Must(err)
 		onPlatform, _, err := lookup.PlatformOf(tx, s.Org, h.ID)
-		s.host, s.platformContext = lookup.OwnerOf(h), lookup.OwnerOf(onPlatform)
+		s.host = lookup.OwnerOf(h)
+		s.platformContext = lookup.OwnerOf(onPlatform)
 		return err
 	})
 	return s

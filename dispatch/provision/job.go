@@ -97,7 +97,8 @@ func (j *job) step(ctx context.Context, platformID string) {
 	if !ok {
 		return
 	}
-	ws, view := state.NewWatchSet(), j.cfg.Store.Local()
+	ws := state.NewWatchSet()
+	view := j.cfg.Store.Local()
 	w, ok := j.work(view.Watched(ws))
 	if !ok || w.Failed || lookup.Suspended(view, w.OrgID) {
 		release()

@@ -182,7 +182,8 @@ func TestLongCopyShowsProgressWithFewCommits(t *testing.T) {
 			}
 			return drivers.Machine{}, ctx.Err()
 		}
-		id, before := w.provision(), w.db.Local().Index()
+		id := w.provision()
+		before := w.db.Local().Index()
 		pass(200 * time.Second)
 		w.want(model.HostProvisioning, model.InstanceStarting, "copying: 19")
 		err := w.db.Update(w.t.Context(), func(tx *state.Tx) error { return orchestrate.Provision(tx, w.org, w.host, w.driver) })
@@ -323,7 +324,9 @@ func TestInstallerReportsReachTheJob(t *testing.T) {
 		h.prepare = func(ctx context.Context, c drivers.Call, s drivers.Spec) (drivers.Machine, error) {
 			m, err := h.fakeDriver.Create(ctx, c, s)
 			if s.Installer != drivers.InstallerDone {
-				m.State, m.Step, m.Progress = drivers.Preparing, drivers.StepInstall, "installing"
+				m.State = drivers.Preparing
+				m.Step = drivers.StepInstall
+				m.Progress = "installing"
 			}
 			return m, err
 		}

@@ -87,7 +87,8 @@ func claimAddresses(r state.Reader, driver drivers.Driver, instanceID, handle st
 func setPowerSettings(r state.Reader, w *model.MachineWork, settings map[string]json.RawMessage) error {
 	power, err := orchestrate.PowerSettings(r, w.OrgID, w.HostID)
 	if w.Do == model.ActionDestroy && (err != nil || textOf(power[model.PowerAddress]) != textOf(w.Power[model.PowerAddress])) {
-		power, err = w.Power, nil
+		power = w.Power
+		err = nil
 	}
 	maps.DeleteFunc(settings, func(key string, _ json.RawMessage) bool { return strings.HasPrefix(key, model.PowerPrefix) })
 	maps.Copy(settings, power)

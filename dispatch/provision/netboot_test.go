@@ -52,7 +52,11 @@ func newRackBeside(other *fixture, organization string) *rack {
 			Name: "web1", Platform: new("rack"), Distribution: new("os"), Settings: []model.Setting{textSetting("mac_address", "52-54-00-00-00-0B, 52:54:00:00:00:0A")},
 		})
 		if err = errors.Join(platformErr, distributionErr, err); err == nil {
-			r.org, r.host, r.hostOwner, r.platform, r.environment = o.ID, h.ID, lookup.OwnerOf(h), lookup.OwnerOf(p), lookup.OwnerOf(env)
+			r.org = o.ID
+			r.host = h.ID
+			r.hostOwner = lookup.OwnerOf(h)
+			r.platform = lookup.OwnerOf(p)
+			r.environment = lookup.OwnerOf(env)
 		}
 		return err
 	})
@@ -284,7 +288,8 @@ func TestSharedPasswordGoesToNoAddressThatALowerLevelNames(t *testing.T) {
 	t.Parallel()
 	r := newRack(t)
 	const refusal = "power.password: set it where power.address is set"
-	password, address := textSetting("power.password", "secret"), textSetting("power.address", "bmc.example.org")
+	password := textSetting("power.password", "secret")
+	address := textSetting("power.address", "bmc.example.org")
 	link := model.Setting{Key: password.Key, Link: lookup.OwnerPath(r.db.Local(), r.platform) + "/settings/" + password.Key}
 	for name, c := range map[string]struct {
 		write   rulestest.Write
@@ -301,7 +306,9 @@ func TestSharedPasswordGoesToNoAddressThatALowerLevelNames(t *testing.T) {
 
 func TestDestructionTurnsOffTheFakeBMCThatTheMachineHad(t *testing.T) {
 	t.Parallel()
-	r, first, second := newRack(t), bmctest.NewFakeRedfish(t), bmctest.NewFakeRedfish(t)
+	r := newRack(t)
+	first := bmctest.NewFakeRedfish(t)
+	second := bmctest.NewFakeRedfish(t)
 	use := func(fake *bmctest.FakeRedfish) {
 		for key, value := range fake.Settings() {
 			r.do(put(r.hostOwner, textSetting(key, value)))
@@ -337,7 +344,8 @@ func TestIdleMachineWithWrongCredentialsIsAskedOnlyOncePerList(t *testing.T) {
 		w.ready()
 		w.fake.set(func() { w.fake.err = drivers.Invalid("password", "it is wrong") })
 		before := w.fake.count("status")
-		if pass(time.Hour); w.fake.count("status")-before > 13 {
+		pass(time.Hour)
+		if w.fake.count("status")-before > 13 {
 			t.Errorf("the status was asked for %d times in an hour", w.fake.count("status")-before)
 		}
 		w.want(model.HostReady, model.InstanceRunning, "")

@@ -74,7 +74,8 @@ func describe(r state.Reader, us drivers.Owner, f drivers.Found) model.PlatformO
 	if f.Owner.Organization != us.Organization {
 		return doc
 	}
-	doc.Instance, doc.Host = f.Key, hostOf(r, us.Organization, f.Key)
+	doc.Instance = f.Key
+	doc.Host = hostOf(r, us.Organization, f.Key)
 	if doc.Host != "" || f.Kind == drivers.KindImage && imageInUse(r, us.Organization, f) {
 		doc.Status = model.OwnedInUse
 		return doc

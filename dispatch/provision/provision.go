@@ -172,7 +172,8 @@ func (s *slots) addUsers(platformID string, n int) chan struct{} {
 		of = &slot{calls: make(chan struct{}, callsPerPlatform)}
 		s.byPlatform[platformID] = of
 	}
-	if of.users += n; of.users == 0 {
+	of.users += n
+	if of.users == 0 {
 		delete(s.byPlatform, platformID)
 	}
 	return of.calls

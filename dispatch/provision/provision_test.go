@@ -43,7 +43,8 @@ func newFakeDriver() *fakeDriver {
 func (c *fakeDriver) begin(call string) error {
 	c.mu.Lock()
 	c.calls = append(c.calls, call)
-	err, enter := c.err, c.enter
+	err := c.err
+	enter := c.enter
 	c.mu.Unlock()
 	if enter != nil {
 		enter(call)
@@ -357,7 +358,8 @@ func TestNextLeaderContinuesCreation(t *testing.T) {
 					nth := map[string]int{"before the response is committed": 1, "before the second response is committed": 2}[when]
 					w.fake.boots = drivers.Starting
 					first.commits = func() {
-						if commits++; commits == nth {
+						commits++
+						if commits == nth {
 							once.Do(kill)
 						}
 					}

@@ -110,7 +110,8 @@ func (d DriverQueries) Test(ctx context.Context, r state.Reader, orgID string, d
 	if err != nil {
 		return err
 	}
-	call, given := d.organizationCall(r, orgID), map[string]bool{}
+	call := d.organizationCall(r, orgID)
+	given := map[string]bool{}
 	if call.Agent, err = d.requestedAgent(r, orgID, doc, manages); err != nil {
 		return err
 	}
@@ -118,17 +119,20 @@ func (d DriverQueries) Test(ctx context.Context, r state.Reader, orgID string, d
 		call.Settings[p.Key] = p.Value
 	}
 	for _, s := range doc.Settings {
-		call.Settings[s.Key], given[s.Key] = s.Value, true
+		call.Settings[s.Key] = s.Value
+		given[s.Key] = true
 	}
 	for key, value := range inherited {
-		call.Settings[key], given[key] = value, true
+		call.Settings[key] = value
+		given[key] = true
 	}
 	maps.DeleteFunc(call.Settings, func(_ string, value json.RawMessage) bool { return len(value) == 0 })
 	driver, ok := d.choose(doc.Driver.ClassName, given)
 	if !ok && strings.HasPrefix(doc.Driver.ClassName, drivers.ProgramPrefix) {
 		return model.Errorf(model.Invalid, "this server has no driver %s: the site's operator installs programs with muster server --driver-dir", doc.Driver.ClassName)
 	}
-	if call.Reach.Unapproved = !admin; !admin && call.Reach.Local && isLocal(driver, call.Settings) {
+	call.Reach.Unapproved = !admin
+	if !admin && call.Reach.Local && isLocal(driver, call.Settings) {
 		return errLocalPlatform(doc.Name)
 	}
 	if tester, ok := driver.(drivers.Tester); ok {

@@ -31,7 +31,8 @@ func (a *attempt) checkQuestion() (failure result, overdue bool) {
 	asked := prompt{a.w.Question, a.w.Asked}
 	// Before the machine is started again, its console still ends with the question of the previous attempt.
 	if asked.question == "" && !a.w.Since.IsZero() && time.Since(a.prompt.since) >= promptAfter {
-		if asked = a.prompt; asked.question != "" {
+		asked = a.prompt
+		if asked.question != "" {
 			a.question = model.WaitsAtQuestion + asked.question
 		}
 	}

@@ -16,7 +16,9 @@ import (
 func (w *fixture) install(h *fakeHypervisor) string {
 	h.prepare = func(ctx context.Context, c drivers.Call, s drivers.Spec) (drivers.Machine, error) {
 		m, err := h.fakeDriver.Create(ctx, c, s)
-		m.State, m.Step, m.Progress = drivers.Preparing, drivers.StepInstall, "installing"
+		m.State = drivers.Preparing
+		m.Step = drivers.StepInstall
+		m.Progress = "installing"
 		return m, err
 	}
 	id := w.provision()

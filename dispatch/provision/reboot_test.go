@@ -24,7 +24,8 @@ func TestRebootOfFakeMachineLastsUntilItsAgentIsBack(t *testing.T) {
 		w.power(model.ActionReboot)
 		pass(10 * time.Minute)
 		w.want(model.HostReady, model.InstanceRunning, "its agent to be back")
-		if startAgent(); w.instance().Waiting != "" {
+		startAgent()
+		if w.instance().Waiting != "" {
 			w.t.Errorf("the reboot has not ended: %+v", w.instance())
 		}
 		w.power(model.ActionReboot)

@@ -40,7 +40,8 @@ func (d DriverQueries) spec(r state.Reader, w *model.MachineWork) (drivers.Spec,
 		Agentless: i.Agentless, Bus: boot.Bus, URLs: map[string]string{}, ReportURL: boot.URL("report"),
 		Installer: drivers.InstallerReport(w.Installer), Retries: w.Retries, Installations: len(w.Boots), Enrolled: !i.Provisioning,
 		Render: func(_ context.Context, of drivers.FileOf, name string, vars map[string]any) ([]byte, error) {
-			render, boot := plan.RenderPlatformFile, boot
+			render := plan.RenderPlatformFile
+			boot := boot
 			if of == drivers.OfDistribution {
 				render = plan.RenderDistributionFile
 			}

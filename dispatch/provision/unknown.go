@@ -51,7 +51,8 @@ func (l *BootList) Merge(r BootReport, now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.unknown == nil {
-		l.services, l.unknown = map[netip.AddrPort]time.Time{}, map[string]model.UnknownBoot{}
+		l.services = map[netip.AddrPort]time.Time{}
+		l.unknown = map[string]model.UnknownBoot{}
 	}
 	for _, address := range r.Services {
 		l.services[address] = now

@@ -40,7 +40,8 @@ func TestFloodOfUnknownMachinesDisplacesOnlyItself(t *testing.T) {
 func TestLatestBootCountsUntilItExpires(t *testing.T) {
 	t.Parallel()
 	var l BootList
-	now, service := time.Now(), []netip.AddrPort{netip.MustParseAddrPort("10.0.0.5:8069")}
+	now := time.Now()
+	service := []netip.AddrPort{netip.MustParseAddrPort("10.0.0.5:8069")}
 	noteBoot(&l, 1, "10.0.0.1", " new\x1b[2J\u202e\xff ", now)
 	noteBoot(&l, 1, "10.0.0.1", "old", now.Add(-time.Hour))
 	l.Merge(BootReport{Services: service}, now)

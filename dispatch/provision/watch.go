@@ -43,8 +43,10 @@ func (d *Duty) watchPlaces(ctx context.Context) {
 	places := map[placeKey]*place{}
 	var known map[string]placeKey
 	for ctx.Err() == nil {
-		ws, view := state.NewWatchSet(), d.cfg.Store.Local()
-		groups, keys := map[placeKey]map[string]string{}, map[string]placeKey{}
+		ws := state.NewWatchSet()
+		view := d.cfg.Store.Local()
+		groups := map[placeKey]map[string]string{}
+		keys := map[string]placeKey{}
 		for _, i := range state.List[model.InstanceRow](view.Watched(ws), model.DrivenInstances) {
 			key, ok := known[i.ID]
 			if !ok {
@@ -56,7 +58,8 @@ func (d *Duty) watchPlaces(ctx context.Context) {
 			if groups[key] == nil {
 				groups[key] = map[string]string{}
 			}
-			keys[i.ID], groups[key][i.ID] = key, i.HostID
+			keys[i.ID] = key
+			groups[key][i.ID] = i.HostID
 		}
 		known = keys
 		delete(groups, placeKey{})
@@ -220,7 +223,8 @@ func (p *place) observe(ctx context.Context) {
 			return
 		}
 		p.mu.Lock()
-		stale, hosts := p.stale, p.hosts
+		stale := p.stale
+		hosts := p.hosts
 		p.stale = map[string]bool{}
 		p.mu.Unlock()
 		maps.DeleteFunc(failed, func(_ string, at time.Time) bool { return time.Since(at) > slowestRejoin })

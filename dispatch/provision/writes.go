@@ -137,7 +137,8 @@ func (d DriverQueries) checkSetting(tx *state.Tx, e state.RowChange[model.Settin
 // namesFile reports whether a setting would give the machine of a single host a file of the hypervisor. Higher levels may mean
 // the key for an application, so their values are refused when a machine gets them.
 func namesFile(r state.Reader, row *model.SettingRow) bool {
-	key, hostID := model.Spellings(row.Name)[0], row.Owner.ID
+	key := model.Spellings(row.Name)[0]
+	hostID := row.Owner.ID
 	switch {
 	case !path.IsAbs(strings.TrimPrefix(strings.TrimSpace(textOf(row.Value)), "file://")):
 		return false

@@ -49,11 +49,15 @@ func newLibvirtSite(t *testing.T, url string) *libvirtSite {
 		s.Must(err)
 		onPlatform, p, _ := lookup.PlatformOf(tx, s.Org, h.ID)
 		onDistribution, _, _ := lookup.DistributionOf(tx, s.Org, h.ID)
-		s.host, s.platform, s.distribution = lookup.OwnerOf(h), lookup.OwnerOf(p), lookup.OwnerOf(d)
-		s.platformContext, s.distributionContext = lookup.OwnerOf(onPlatform), lookup.OwnerOf(onDistribution)
+		s.host = lookup.OwnerOf(h)
+		s.platform = lookup.OwnerOf(p)
+		s.distribution = lookup.OwnerOf(d)
+		s.platformContext = lookup.OwnerOf(onPlatform)
+		s.distributionContext = lookup.OwnerOf(onDistribution)
 		return nil
 	})
-	s.environment, s.organization = s.Owner(model.LevelEnvironment, s.Env), lookup.OwnerOfOrganizationID(s.Org)
+	s.environment = s.Owner(model.LevelEnvironment, s.Env)
+	s.organization = lookup.OwnerOfOrganizationID(s.Org)
 	return s
 }
 

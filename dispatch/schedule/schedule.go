@@ -48,7 +48,8 @@ func Run(ctx context.Context, cfg Config) error {
 	defer slow.Wait()
 	for {
 		ws := state.NewWatchSet()
-		view, began := cfg.Store.Local(), time.Now()
+		view := cfg.Store.Local()
+		began := time.Now()
 		due, next := jobs.Due(view.Watched(ws), cfg.Now())
 		for _, id := range inTurns(view, due) {
 			if time.Since(began) > maxRound {

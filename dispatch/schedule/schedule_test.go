@@ -113,7 +113,8 @@ func TestJobsRunWhenDue(t *testing.T) {
 		w.job(model.Job{Name: "off", Action: "DELETE_HOST", Input: input("b"), Cron: "* * * * *", Enabled: []byte("false")})
 		w.job(model.Job{Name: "often", Action: "REBUILD_HOST", Input: input("b"), Cron: "* * * * *"})
 		// With two leaders, as while the old one has not noticed the new one, each run still happens once.
-		first, second := w.startLeader(), w.startLeader()
+		first := w.startLeader()
+		second := w.startLeader()
 		synctest.Wait()
 		if w.hosts() != 2 || w.getJob("once").Next != model.FormatTime(at) || w.getJob("off").Next != "" {
 			t.Errorf("before anything is due: %d hosts, %+v", w.hosts(), w.getJob("once"))
@@ -140,7 +141,8 @@ func TestJobsRunWhenDue(t *testing.T) {
 		third := w.startLeader()
 		time.Sleep(time.Second)
 		synctest.Wait()
-		if row, _ = jobs.ByName(w.db.Local(), w.org, "often"); row.Runs != before+1 {
+		row, _ = jobs.ByName(w.db.Local(), w.org, "often")
+		if row.Runs != before+1 {
 			t.Errorf("after an hour without a leader it ran %d times, want 1", row.Runs-before)
 		}
 		third()
@@ -158,7 +160,8 @@ func TestJobsRunWithRightsOfTheirAuthor(t *testing.T) {
 		stop := w.startLeader()
 		time.Sleep(61 * time.Second)
 		synctest.Wait()
-		hidden, none := w.getJob("j").LastError, w.getJob("none").LastError
+		hidden := w.getJob("j").LastError
+		none := w.getJob("none").LastError
 		if w.hosts() != 1 || hidden == "" || strings.ReplaceAll(hidden, "/a ", "/zz ") != none {
 			t.Errorf("a forbidden host: %q; a missing host: %q", hidden, none)
 		}

@@ -162,7 +162,8 @@ func writeCast(w io.Writer, stored io.Reader, row *model.HostSessionRow) error {
 
 // castHeader returns the first line. A session with a terminal begins with its size.
 func castHeader(row *model.HostSessionRow, first []byte) []byte {
-	width, height := 80, 24
+	width := 80
+	height := 24
 	var event [3]any
 	if json.Unmarshal(first, &event) == nil && event[1] == "r" {
 		width, height, _ = parseSize(fmt.Sprint(event[2]))

@@ -84,7 +84,8 @@ type Conn = interface {
 // Open opens a session; ctx covers only that. It stores row in one transaction with the writes of audit, before the agent is asked. The session
 // ends when allowed returns an error. The caller must close it. Errors: Conflict or Unavailable at a limit, and those of the agent and the functions.
 func (r *Relay) Open(ctx context.Context, row model.HostSessionRow, audit func(*state.Tx) error, allowed func(state.Reader) error) (Conn, error) {
-	row.Node, row.Secret = r.cfg.Node, make([]byte, 32)
+	row.Node = r.cfg.Node
+	row.Secret = make([]byte, 32)
 	_, _ = rand.Read(row.Secret) // never fails
 	s, err := newSession(r, row, allowed)
 	if err == nil {
@@ -167,7 +168,8 @@ func (r *Relay) update(ctx context.Context, id string, write func(*state.Tx, *mo
 func (r *Relay) markClosed(ctx context.Context, id, reason string) {
 	r.update(ctx, id, func(tx *state.Tx, row *model.HostSessionRow) error {
 		row.End(tx.Now(), reason)
-		row.Closed, row.Size = true, r.files.size(row.OrgID, id)
+		row.Closed = true
+		row.Size = r.files.size(row.OrgID, id)
 		return state.Put(tx, row)
 	})
 }

@@ -59,7 +59,8 @@ func newRig(t *testing.T, limit int64, names ...string) *rig {
 			Members: func() map[string]bool { return maps.Clone(r.members) },
 		})
 		w.Must(err)
-		r.nodes[name], r.members[name] = relay, true
+		r.nodes[name] = relay
+		r.members[name] = true
 		t.Cleanup(relay.stop)
 	}
 	return r
@@ -245,7 +246,8 @@ func TestFullRecordingsRefuseSessionsUntilOldOnesExpire(t *testing.T) {
 	for range 2 { // the rows, then the files
 		restarted.expire(t.Context(), time.Now().AddDate(10, 0, 0))
 	}
-	if r.Must(r.open("three").Close()); r.row("one") != nil || r.row("refused") != nil {
+	r.Must(r.open("three").Close())
+	if r.row("one") != nil || r.row("refused") != nil {
 		t.Error("rows are left")
 	}
 }
@@ -272,7 +274,8 @@ func TestCopyReplacesDamagedOrRemovedNode(t *testing.T) {
 	}
 	delete(r.members, "a")
 	r.nodes["b"].expire(t.Context(), r.Now())
-	if copyAll(); r.row("s").Node != "b" || r.row("s").Copy != "c" {
+	copyAll()
+	if r.row("s").Node != "b" || r.row("s").Copy != "c" {
 		t.Errorf("after a node was removed: %+v", r.row("s").HostSession)
 	}
 	r.Must(errors.Join(r.nodes["b"].files.delete(r.Org, "s"), r.nodes["c"].files.delete(r.Org, "s")))

@@ -178,7 +178,8 @@ func (s *session) record(kind wire.FrameKind, payload []byte) error {
 	}
 	_, err = s.file.Write(s.records.seal(lines))
 	if err == nil && kind == wire.FrameEvent && time.Since(s.synced) > time.Second {
-		err, s.synced = s.file.disk.Sync(), time.Now()
+		err = s.file.disk.Sync()
+		s.synced = time.Now()
 	}
 	switch {
 	case model.CodeOf(err) == model.Conflict:
@@ -217,7 +218,8 @@ func (s *session) obstacle() (err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			var unreadable bool
-			if err, unreadable = state.Unreadable(p); !unreadable {
+			err, unreadable = state.Unreadable(p)
+			if !unreadable {
 				panic(p)
 			}
 		}

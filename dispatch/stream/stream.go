@@ -81,7 +81,8 @@ func (s *Switch) Open(ctx context.Context, agent *model.Agent, req wire.StreamRe
 	if err != nil {
 		return nil, err
 	}
-	req.Agent, req.StreamHello = agent.ID, wire.StreamHello{ID: rand.Text(), Node: s.cfg.Node.Name(), Secret: rand.Text()}
+	req.Agent = agent.ID
+	req.StreamHello = wire.StreamHello{ID: rand.Text(), Node: s.cfg.Node.Name(), Secret: rand.Text()}
 	if conn, err = s.await(ctx, agent.HostID, req); err != nil {
 		release()
 		return nil, err
@@ -108,7 +109,8 @@ func (s *Switch) reserve(agent *model.Agent) (release func(), err error) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.places.Add(-1, agent.OrgID)
-		if s.perAgent[agent.ID]--; s.perAgent[agent.ID] == 0 {
+		s.perAgent[agent.ID]--
+		if s.perAgent[agent.ID] == 0 {
 			delete(s.perAgent, agent.ID)
 		}
 	}, nil

@@ -68,7 +68,8 @@ func newSite(t *testing.T, l limits.Limits) *site {
 	s := &site{t: t, World: rulestest.New(t), nodes: map[string]*node{}, requests: make(chan wire.StreamRequest, 16)}
 	id := hubIdentity(t)
 	for _, name := range []string{"n1", "n2"} {
-		agents, peers := listen(t), listen(t)
+		agents := listen(t)
+		peers := listen(t)
 		n := &node{site: s, name: name, agents: agents.Addr().String(), peers: peers.Addr().String()}
 		n.Switch = stream.New(t.Context(), stream.Config{
 			Node: n, Limits: l, Endpoints: func() ([]string, string, error) { return []string{n.agents}, id.Fingerprint(), nil },
@@ -154,7 +155,8 @@ func TestOtherAgentCannotTakeAStream(t *testing.T) {
 		own, ownCaller := s.open(other)
 		for _, n := range s.nodes {
 			forged := own
-			forged.Request.ID, forged.Request.Addresses = call.Request.ID, []string{n.agents}
+			forged.Request.ID = call.Request.ID
+			forged.Request.Addresses = []string{n.agents}
 			s.refused(forged, "wrong, used or expired")
 		}
 		s.talk(own, ownCaller)
@@ -165,7 +167,8 @@ func TestOtherAgentCannotTakeAStream(t *testing.T) {
 func TestAgentSaysWhyItReachesNoNode(t *testing.T) {
 	s := newSite(t, limits.Default())
 	call, caller := s.open(s.agent("acme", "a"))
-	closed, silent := listen(t), listen(t)
+	closed := listen(t)
+	silent := listen(t)
 	closed.Close()
 	wrong := call
 	wrong.Request.Addresses = []string{closed.Addr().String()}
@@ -197,7 +200,8 @@ func TestStreamPassesTheAgentsProxy(t *testing.T) {
 	}))
 	defer proxy.Close()
 	call, caller := s.open(s.agent("acme", "a"))
-	call.Proxy, call.Request.Addresses = proxy.URL, []string{"muster.invalid:5671"}
+	call.Proxy = proxy.URL
+	call.Request.Addresses = []string{"muster.invalid:5671"}
 	s.talk(call, caller)
 	if got := target.Load(); got != "CONNECT muster.invalid:5671" {
 		t.Errorf("the proxy got %v", got)
@@ -206,7 +210,8 @@ func TestStreamPassesTheAgentsProxy(t *testing.T) {
 
 func TestStreamsAreBoundedPerAgentAndOrganization(t *testing.T) {
 	s := newSite(t, limits.Limits{Streams: 6, StreamsPerAgent: 2})
-	a, b := s.agent("acme", "a"), s.agent("acme", "b")
+	a := s.agent("acme", "a")
+	b := s.agent("acme", "b")
 	refused := func(of *model.Agent, want string) {
 		t.Helper()
 		if _, err := s.nodes["n1"].Open(t.Context(), of, wire.StreamRequest{}); model.CodeOf(err) != model.Unavailable || !strings.Contains(err.Error(), want) {
@@ -255,7 +260,8 @@ func TestSecretAndHelloExpire(t *testing.T) {
 		sw := stream.New(t.Context(), stream.Config{
 			Node: &node{name: "n1"}, Limits: limits.Default(), Endpoints: func() ([]string, string, error) { return nil, "", nil },
 			Ask: func(_ context.Context, _ string, q wire.Question) (wire.Answer, error) {
-				if asked++; asked == 1 {
+				asked++
+				if asked == 1 {
 					return wire.Answer{}, model.Errorf(model.Unavailable, "busy")
 				}
 				hello = q.Stream.StreamHello

@@ -52,7 +52,9 @@ func (s *Sender) Run(ctx context.Context, w *model.Webhook, id string) (res mode
 	pauses := runRetryDelays()
 	for attempt := 1; ; attempt++ {
 		rec, answer, failed := s.attempt(ctx, w, id)
-		rec.ID, rec.Kind, rec.Attempt = id, model.DeliveryRun, attempt
+		rec.ID = id
+		rec.Kind = model.DeliveryRun
+		rec.Attempt = attempt
 		again := attempt <= len(pauses) && ctx.Err() == nil && retryable(rec.Status, failed)
 		if again {
 			rec.Next = model.FormatTime(time.Now().Add(pauses[attempt-1]))
@@ -73,7 +75,9 @@ func (s *Sender) Run(ctx context.Context, w *model.Webhook, id string) (res mode
 // repeat a request on a connection that it has used before.
 func (s *Sender) RunOnce(ctx context.Context, w *model.Webhook, id string) model.DeliveryRecord {
 	rec, _, _ := s.attempt(ctx, w, id) // the record has the error
-	rec.ID, rec.Kind, rec.Attempt = id, model.DeliveryRun, 1
+	rec.ID = id
+	rec.Kind = model.DeliveryRun
+	rec.Attempt = 1
 	if rec.Error == "" && rec.Status < http.StatusOK {
 		rec.Error = fmt.Sprintf("status %d", rec.Status)
 	}
@@ -164,7 +168,8 @@ func parsePath(text string) (e jp.Expr, err error) {
 	}
 	defer func() { // the parser may panic on a tenant's input
 		if recover() != nil {
-			e, err = nil, fmt.Errorf("invalid jsonPath %q", text)
+			e = nil
+			err = fmt.Errorf("invalid jsonPath %q", text)
 		}
 	}()
 	if e, err = jp.ParseString(text); err != nil || len(e) == 0 {

@@ -19,7 +19,8 @@ func TestRun(t *testing.T) {
 	var got *http.Request
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		b, _ := io.ReadAll(r.Body)
-		body, got = string(b), r
+		body = string(b)
+		got = r
 		w.WriteHeader(http.StatusTeapot)
 		_, _ = io.WriteString(w, `{"job": {"id": 9007199254740993, "state": "on"}, "steps": [{"n": 1}, {"n": 2}]}`)
 	}))
@@ -27,7 +28,8 @@ func TestRun(t *testing.T) {
 	s := NewSender(local())
 	defer s.Close()
 	w := hookAt(t, server.URL)
-	w.Method, w.Body = "PUT", `{"deploy": true}`
+	w.Method = "PUT"
+	w.Body = `{"deploy": true}`
 	w.Headers = []model.Pair{{Name: "Content-Type", Value: "application/vnd.x+json"}, {Name: "Webhook-Signature", Value: "forged"}}
 	w.Parameters = []model.Pair{{Name: "k", Value: "s3cret", Secret: true}}
 	w.Properties = []model.JSONProperty{{Name: "state", JSONPath: "$.job.state"}, {Name: "id", JSONPath: "$['job'].id"}, {Name: "steps", JSONPath: "$..n"}, {Name: "none", JSONPath: "$.no.such"}}

@@ -40,7 +40,8 @@ func (r *rig) hanging(organizations, hooks int) (ids []string, open *atomic.Int3
 			}
 			for j := range hooks {
 				doc := hookAt(r.t, server.URL)
-				doc.Name, doc.Events = "h"+strconv.Itoa(j), []string{"environment.*"}
+				doc.Name = "h" + strconv.Itoa(j)
+				doc.Events = []string{"environment.*"}
 				if _, err := orchestrate.Webhooks().Create(tx, id, id, doc, true); err != nil {
 					return err
 				}
@@ -106,7 +107,11 @@ func TestNewEventsGoBeforeRetries(t *testing.T) {
 		return failed == 5
 	})
 	stop()
-	r.set(func() { r.now, r.status, r.got = r.now.Add(time.Hour), http.StatusOK, nil })
+	r.set(func() {
+		r.now = r.now.Add(time.Hour)
+		r.status = http.StatusOK
+		r.got = nil
+	})
 	r.environment("new")
 	stop = r.lead()
 	poll.Until(r.t, "all", func() bool { return len(r.waiting()) == 0 })
@@ -147,7 +152,8 @@ func TestWaitingDeliveriesAreBounded(t *testing.T) {
 	busy, _ := r.hanging(1, 100)
 	r.do(func(tx *state.Tx) error {
 		doc := hookAt(t, r.server.URL)
-		doc.Name, doc.Events = "one-more", []string{"*"}
+		doc.Name = "one-more"
+		doc.Events = []string{"*"}
 		if _, err := orchestrate.Webhooks().Create(tx, busy[0], busy[0], doc, true); model.CodeOf(err) != model.Conflict {
 			t.Errorf("another webhook: %v", err)
 		}

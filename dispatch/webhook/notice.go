@@ -63,7 +63,8 @@ func (d *Duty) mail(ctx context.Context, n *notify.Message, to model.ChannelTarg
 		return err
 	})
 	if err != nil {
-		if rec.Error = "the mail could not be counted in the quota"; model.CodeOf(err) == model.Conflict {
+		rec.Error = "the mail could not be counted in the quota"
+		if model.CodeOf(err) == model.Conflict {
 			rec.Error = err.Error()
 		}
 		return

@@ -54,7 +54,8 @@ func (l *fakeMailer) failWith(err error) {
 // startDuty runs a duty with a mailer until the end of the test.
 func (r *rig) startDuty(m Mailer) {
 	ctx, cancel := context.WithCancel(r.t.Context())
-	sender, done := NewSender(local()), make(chan error, 1)
+	sender := NewSender(local())
+	done := make(chan error, 1)
 	go func() {
 		done <- New(Config{Store: r.db, Sender: sender, Mail: m, Log: slog.New(slog.DiscardHandler)}).Run(ctx)
 	}()
@@ -119,7 +120,8 @@ func (r *rig) tested(name, value string) (failure string) {
 
 func TestAddressGetsNoTextOfTheSenderUntilItHasAgreed(t *testing.T) {
 	t.Parallel()
-	r, m := newRig(t), &fakeMailer{}
+	r := newRig(t)
+	m := &fakeMailer{}
 	r.startDuty(m)
 	for _, name := range []string{"buy pills", "buy more"} {
 		if failure := r.tested(name, `{"to": ["a@example.org", "A@example.org"], "codes": ["GUESSED"]}`); !strings.Contains(failure, "have not agreed") {
@@ -142,12 +144,15 @@ func TestAddressGetsNoTextOfTheSenderUntilItHasAgreed(t *testing.T) {
 
 func TestMailOfAnOrganizationHasADailyQuota(t *testing.T) {
 	t.Parallel()
-	r, m := newRig(t), &fakeMailer{}
+	r := newRig(t)
+	m := &fakeMailer{}
 	r.now = r.now.Truncate(24 * time.Hour).Add(25 * time.Hour) // far from midnight
 	r.do(func(tx *state.Tx) error { return orchestrate.SetQuota(tx, r.org, []byte(`{"mailsPerDay": 3}`)) })
 	value := r.agreed("a@example.org", "b@example.org")
 	r.startDuty(m)
-	if first, second := r.tested("first", value), r.tested("second", value); first != "" || !strings.Contains(second, "mailsPerDay is 3") || len(m.all()) != 1 {
+	first := r.tested("first", value)
+	second := r.tested("second", value)
+	if first != "" || !strings.Contains(second, "mailsPerDay is 3") || len(m.all()) != 1 {
 		t.Errorf("%q, then %q; sent %+v", first, second, m.all())
 	}
 	r.advanceClock(24 * time.Hour)
@@ -223,7 +228,8 @@ func (r *rig) channelHealth(name string) (waiting int, h *model.WebhookHealth) {
 // again with the same id after a failure.
 func TestChannelsGetTheirNotices(t *testing.T) {
 	t.Parallel()
-	r, m := newRig(t), &fakeMailer{fail: errors.New("dial 10.9.8.7:25: refused")}
+	r := newRig(t)
+	m := &fakeMailer{fail: errors.New("dial 10.9.8.7:25: refused")}
 	r.startDuty(m)
 	r.channel("ops", r.agreed("ops@example.org", "night@example.org"), model.NoticeError)
 	r.channel("other", `{"to": "other@example.org"}`, model.NoticeDrift)

@@ -103,7 +103,8 @@ func Sign(key []byte, id, timestamp string, body []byte) string {
 func targetURL(w *model.Webhook, parameters bool) string {
 	u := url.URL{Scheme: strings.ToLower(w.Protocol), Host: w.ServerName, Path: w.Path}
 	if path, query, ok := strings.Cut(w.Path, "?"); ok {
-		u.Path, u.RawQuery = path, query
+		u.Path = path
+		u.RawQuery = query
 	}
 	if strings.Contains(w.ServerName, ":") && !strings.HasPrefix(w.ServerName, "[") {
 		if _, err := netip.ParseAddr(w.ServerName); err == nil {

@@ -76,7 +76,8 @@ func TestAddresses(t *testing.T) {
 func TestConnectsOnlyToCheckedAddresses(t *testing.T) {
 	t.Parallel()
 	s := NewSender(nil)
-	asked, dialed := 0, ""
+	asked := 0
+	dialed := ""
 	var answer []netip.Addr
 	s.dialer.Resolve = func(context.Context, string) ([]netip.Addr, error) { asked++; return answer, nil }
 	s.dialer.Dial = func(_ context.Context, _, address string) (net.Conn, error) {
@@ -93,7 +94,9 @@ func TestConnectsOnlyToCheckedAddresses(t *testing.T) {
 		{[]string{"::ffff:10.0.0.1"}, "", true},
 		{nil, "", true},
 	} {
-		answer, asked, dialed = nil, 0, ""
+		answer = nil
+		asked = 0
+		dialed = ""
 		for _, a := range c.addrs {
 			answer = append(answer, netip.MustParseAddr(a))
 		}
@@ -137,7 +140,9 @@ func TestAttempts(t *testing.T) {
 	d := notify.Message{ID: "msg_1", Deliveries: []model.Delivery{{ID: "msg_1", Kind: "host.created", Object: "X", Time: time.Unix(1, 0)}}, Organization: "acme", Webhook: &hook}
 	d.Webhook.Parameters = []model.Pair{{Name: "k", Value: "s3cret", Secret: true}}
 	d.Webhook.Headers = []model.Pair{{Name: "X-Mine", Value: "yes"}, {Name: "webhook-id", Value: "forged"}}
-	d.Webhook.AuthenticationMethod, d.Webhook.Username, d.Webhook.Token = "BASIC_AUTH", "u", "t0ken"
+	d.Webhook.AuthenticationMethod = "BASIC_AUTH"
+	d.Webhook.Username = "u"
+	d.Webhook.Token = "t0ken"
 	for path, want := range map[string]struct {
 		status int
 		says   string

@@ -195,7 +195,8 @@ func (d *Duty) finish(m *notify.Message) {
 	d.mu.Lock()
 	delete(d.inFlight, m.ID)
 	for _, id := range []string{m.HookID, m.OrgID()} {
-		if d.perTarget[id]--; d.perTarget[id] == 0 {
+		d.perTarget[id]--
+		if d.perTarget[id] == 0 {
 			delete(d.perTarget, id)
 		}
 	}
@@ -214,7 +215,8 @@ func (d *Duty) deliver(ctx context.Context, m *notify.Message) {
 	if m.Webhook != nil {
 		rec = d.cfg.Sender.Send(ctx, m, time.Now())
 	} else {
-		actor, rec = "notifications", d.notify(ctx, m)
+		actor = "notifications"
+		rec = d.notify(ctx, m)
 	}
 	if ctx.Err() != nil && rec.Error != "" {
 		return

@@ -63,7 +63,8 @@ func (r *rig) serve(w http.ResponseWriter, req *http.Request) {
 	id := req.Header.Get("webhook-id")
 	r.mu.Lock()
 	r.got = append(r.got, receivedRequest{id, m.Type, req.Header.Get("webhook-signature") == Sign(key, id, req.Header.Get("webhook-timestamp"), body), m.Data.EventNote})
-	status, hold := r.status, r.hold
+	status := r.status
+	hold := r.hold
 	r.mu.Unlock()
 	if hold != nil {
 		<-hold
@@ -224,7 +225,10 @@ func TestNextLeaderContinuesRetries(t *testing.T) {
 		t.Errorf("health %+v", h)
 	}
 	stop()
-	r.set(func() { r.now, r.status = r.now.Add(time.Minute), http.StatusOK })
+	r.set(func() {
+		r.now = r.now.Add(time.Minute)
+		r.status = http.StatusOK
+	})
 	stop = r.lead()
 	poll.Until(r.t, "the delivery", func() bool { return len(r.waiting()) == 0 })
 	stop()

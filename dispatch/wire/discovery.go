@@ -18,7 +18,8 @@ const discoveryPrefix = "discover-"
 // DiscoveryToken returns the token with which machines ask to join the environment of a name, ORGANIZATION/ENVIRONMENT. Anybody can
 // derive it. It trusts nothing yet: see WithTrust.
 func DiscoveryToken(name string) EnrollToken {
-	id, seed := sha256.Sum256([]byte("muster-discovery-id\x00"+name)), sha256.Sum256([]byte("muster-discovery-key\x00"+name))
+	id := sha256.Sum256([]byte("muster-discovery-id\x00" + name))
+	seed := sha256.Sum256([]byte("muster-discovery-key\x00" + name))
 	org, env, _ := strings.Cut(name, "/")
 	return EnrollToken{
 		ID: discoveryPrefix + hex.EncodeToString(id[:16]), Seed: seed[:], Key: make([]byte, ed25519.PublicKeySize), Organization: org, Environment: env,
@@ -43,7 +44,9 @@ func (t EnrollToken) WithTrust(text string) (EnrollToken, error) {
 	if err != nil || rawErr != nil || ca != 0 && ca != sha256.Size {
 		return t, fmt.Errorf("%w: it is no fingerprint; was it copied completely?", ErrMalformed)
 	}
-	t.Generation, t.CA, t.Key = generation, hex.EncodeToString(raw[:ca]), raw[ca:]
+	t.Generation = generation
+	t.CA = hex.EncodeToString(raw[:ca])
+	t.Key = raw[ca:]
 	return t, nil
 }
 

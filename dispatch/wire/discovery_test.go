@@ -11,7 +11,8 @@ import (
 func TestTrustCarriesCAAndKeyOfOrganization(t *testing.T) {
 	for _, ca := range []string{"", strings.Repeat("ab", 32)} {
 		want := testToken()
-		want.CA, want.Generation = ca, 7
+		want.CA = ca
+		want.Generation = 7
 		got, err := DiscoveryToken("acme/Prod").WithTrust(want.Trust())
 		if err != nil || got.CA != ca || !got.Trusted().Equal(want.Trusted()) || got.validate() != nil || !got.IsDiscovery() {
 			t.Errorf("%q gives %+v, %v", want.Trust(), got, err)

@@ -120,7 +120,10 @@ func SignEnroll(token EnrollToken, key ed25519.PrivateKey, e Enroll) ([]byte, er
 		return nil, fmt.Errorf("sign enrollment: private key has %d bytes, want %d", len(key), ed25519.PrivateKeySize)
 	}
 	pub, _ := key.Public().(ed25519.PublicKey)
-	e.Token, e.Trusted, e.Key, e.Agent = token.ID, token.Trusted(), pub, AgentID(pub)
+	e.Token = token.ID
+	e.Trusted = token.Trusted()
+	e.Key = pub
+	e.Agent = AgentID(pub)
 	e.Proof = ed25519.Sign(key, proofBytes(&e))
 	return Sign(KindEnroll, token.PrivateKey(), e)
 }

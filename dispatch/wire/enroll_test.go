@@ -75,7 +75,8 @@ func TestEnrollTokenIsNotLogged(t *testing.T) {
 }
 
 func TestEnroll(t *testing.T) {
-	tok, key := testToken(), testKey(4)
+	tok := testToken()
+	key := testKey(4)
 	data, err := SignEnroll(tok, key, Enroll{Name: "web1", SealingKey: testSealingKey(1).PublicKey().Bytes(), ReplyTo: "enroll.q"})
 	if err != nil {
 		t.Fatal(err)
@@ -99,7 +100,8 @@ func TestEnroll(t *testing.T) {
 }
 
 func TestOpenEnrollRefuses(t *testing.T) {
-	tok, key := testToken(), testKey(4)
+	tok := testToken()
+	key := testKey(4)
 	tokenKey := tok.PrivateKey()
 	data, err := SignEnroll(tok, key, Enroll{Name: "web1", SealingKey: testSealingKey(1).PublicKey().Bytes()})
 	if err != nil {

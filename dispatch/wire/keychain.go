@@ -32,7 +32,8 @@ func (c KeyChain) follow(key ed25519.PublicKey) ed25519.PublicKey {
 		return key
 	}
 	for link := range slices.Chunk([]byte(c), linkSize) {
-		next, sig := link[:ed25519.PublicKeySize], link[ed25519.PublicKeySize:]
+		next := link[:ed25519.PublicKeySize]
+		sig := link[ed25519.PublicKeySize:]
 		if ed25519.Verify(key, append([]byte(linkDomain), next...), sig) {
 			key = next
 		}
@@ -56,7 +57,8 @@ func OpenFromAgent(data []byte, kind Kind, recorded ed25519.PublicKey, into any)
 	}
 	key := recorded
 	if !signedBy(key) {
-		if key = env.Chain.follow(recorded); key.Equal(recorded) || !signedBy(key) {
+		key = env.Chain.follow(recorded)
+		if key.Equal(recorded) || !signedBy(key) {
 			return nil, fmt.Errorf("open %s: %w", kind, ErrSignature)
 		}
 	}

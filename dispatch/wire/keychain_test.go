@@ -21,7 +21,8 @@ func rotatedAgents(rotations int) []Agent {
 
 func TestLoginNeedsTheRecordedKeyOrASuccessor(t *testing.T) {
 	t.Parallel()
-	all, now := rotatedAgents(maxLinks+1), time.Now()
+	all := rotatedAgents(maxLinks + 1)
+	now := time.Now()
 	user := "agent." + all[0].ID
 	for signer, a := range all {
 		login, err := a.SignLogin(user, 1<<63, now)

@@ -44,7 +44,8 @@ func TestAnswerRoundTrip(t *testing.T) {
 }
 
 func TestOpenAnswerRefuses(t *testing.T) {
-	file, sensor := Question{Subject: SubjectFile, Limit: 4}, Question{Subject: SubjectSensor}
+	file := Question{Subject: SubjectFile, Limit: 4}
+	sensor := Question{Subject: SubjectSensor}
 	for name, c := range map[string]struct {
 		q Question
 		a Answer

@@ -129,7 +129,8 @@ func (a Agent) Seal(kind Kind, body any) ([]byte, error) {
 // Open decrypts and verifies a message of the organization, and decodes its body. It returns the keys to use from now on: those of a
 // succession in the message that the trusted key has signed, or else a.Organization. Errors are those of Orchestrator.Open.
 func (a Agent) Open(data []byte, kind Kind, into any) (OrganizationKeys, error) {
-	at, keys := address{kind, a.id(), toAgent}, a.Organization
+	at := address{kind, a.id(), toAgent}
+	keys := a.Organization
 	header, body, err := decrypt(data, at, a.SealingKeys)
 	if err != nil {
 		return keys, err

@@ -22,7 +22,8 @@ func testSealingKey(n byte) *ecdh.PrivateKey {
 
 // testPair returns both ends for an agent and an organization, which has the keys of a generation.
 func testPair(agent, generation byte) (Orchestrator, Agent) {
-	key, sealing := testKey(100+generation), testSealingKey(100+generation)
+	key := testKey(100 + generation)
+	sealing := testSealingKey(100 + generation)
 	a := Agent{Key: testKey(agent), SealingKeys: []*ecdh.PrivateKey{testSealingKey(agent)},
 		Organization: OrganizationKeys{Generation: uint64(generation), Signing: pubOf(key), Sealing: sealing.PublicKey().Bytes()}}
 	return Orchestrator{Key: key, SealingKeys: []*ecdh.PrivateKey{sealing}, AgentKey: pubOf(a.Key), AgentSealingKey: a.SealingKeys[0].PublicKey().Bytes()}, a

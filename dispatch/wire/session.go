@@ -67,7 +67,8 @@ func (c *SessionConn) next() error {
 	if _, err := io.ReadFull(c.Conn, header[:]); err != nil {
 		return err
 	}
-	kind, size := FrameKind(header[0]), binary.BigEndian.Uint32(header[1:])
+	kind := FrameKind(header[0])
+	size := binary.BigEndian.Uint32(header[1:])
 	if size > MaxFrame {
 		return fmt.Errorf("%w: a frame of a session has %d bytes", ErrMalformed, size)
 	}

@@ -59,7 +59,8 @@ func TestSignOpenRoundTrip(t *testing.T) {
 }
 
 func TestOpenRefuses(t *testing.T) {
-	key, other := testKey(1), testKey(2)
+	key := testKey(1)
+	other := testKey(2)
 	good := mustSign(t, KindLogin, key, Login{User: "a", Counter: 7})
 	replaced := mustSign(t, KindLogin, key, Login{User: "a", Counter: 8})
 	var second envelope
@@ -130,7 +131,8 @@ func TestSignRefuses(t *testing.T) {
 }
 
 func TestKeyID(t *testing.T) {
-	a, b := AgentID(pubOf(testKey(1))), AgentID(pubOf(testKey(2)))
+	a := AgentID(pubOf(testKey(1)))
+	b := AgentID(pubOf(testKey(2)))
 	if len(a) != 32 || a == b || strings.Trim(a, "0123456789abcdef") != "" {
 		t.Errorf("ids %q, %q", a, b)
 	}

@@ -83,7 +83,8 @@ func (o Outcome) Result(step int) (r StepResult, ok bool) {
 	r = StepResult{Step: step}
 	switch o {
 	case OutcomeOK, OutcomeChanged:
-		r.Status, r.Changed = StatusOK, o == OutcomeChanged
+		r.Status = StatusOK
+		r.Changed = o == OutcomeChanged
 	case OutcomeError:
 		r.Status = StatusError
 	case OutcomeInterrupted:
@@ -111,7 +112,8 @@ func (r *Result) StepResults() []StepResult {
 			continue
 		}
 		if d, has := details[i]; has {
-			s.Error, s.Output = d.Error, d.Output
+			s.Error = d.Error
+			s.Output = d.Output
 		}
 		out = append(out, s)
 	}

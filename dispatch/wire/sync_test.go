@@ -34,7 +34,8 @@ func TestSyncStateRoundTrip(t *testing.T) {
 		"other start":    func(s *SyncState) { s.Before = "" },
 	} {
 		s := testSyncState()
-		if change(&s); s.Complete() {
+		change(&s)
+		if s.Complete() {
 			t.Errorf("%s: Complete returned true", name)
 		}
 	}

@@ -41,7 +41,9 @@ func (s Subject) cuts(t T) {
 
 // life creates and destroys a machine, and returns the kinds of the objects that it had in between.
 func (s Subject) life(t T, name string) []drivers.Kind {
-	ctx, c, spec := t.Context(), s.call(name, ""), s.Spec("h")
+	ctx := t.Context()
+	c := s.call(name, "")
+	spec := s.Spec("h")
 	finished := false
 	defer func() {
 		if !finished {
@@ -97,7 +99,8 @@ func (s Subject) check(ctx context.Context, c *drivers.Call, spec drivers.Spec) 
 	var findings []drivers.Finding
 	c.Handle, findings = checker.Check(ctx, *c, spec)
 	for _, f := range findings {
-		if err = errors.New(f.String()); !f.Temporary {
+		err = errors.New(f.String())
+		if !f.Temporary {
 			return drivers.Final(err)
 		}
 	}

@@ -196,7 +196,8 @@ func (s Subject) destroy(t T) {
 }
 
 func (s Subject) power(t T, p drivers.Power) {
-	m, now := s.made(t, "dt-power", "h"), drivers.Running
+	m := s.made(t, "dt-power", "h")
+	now := drivers.Running
 	for _, step := range []struct {
 		a    drivers.Action
 		want drivers.State

@@ -52,7 +52,8 @@ func (*Driver) Check(ctx context.Context, c drivers.Call, spec drivers.Spec) (st
 		if err != nil {
 			return "", err
 		}
-		request["DryRun"], request["ClientToken"] = "true", ""
+		request["DryRun"] = "true"
+		request["ClientToken"] = ""
 		if _, err := s.do(ctx, "RunInstances", request); codeOf(err) != "DryRunOperation" {
 			return "", cmp.Or(err, drivers.Invalid(s.addressKey(), "the endpoint ignores DryRun, and has created an instance"))
 		}
@@ -68,7 +69,8 @@ func (s *session) resolve(ctx context.Context) (*launch, error) {
 	if err != nil {
 		return nil, errors.Join(err, optionsErr)
 	}
-	l, errs := &launch{options: o}, []error{optionsErr}
+	l := &launch{options: o}
+	errs := []error{optionsErr}
 	if o.zone != "" && !slices.Contains(zones.Zones, o.zone) {
 		errs = append(errs, drivers.Invalid(keyZone, "%s has no zone %.40q: give one of %.200s", s.at.region, o.zone, strings.Join(zones.Zones, ", ")))
 	}
@@ -101,7 +103,8 @@ func (s *session) resolveNetwork(ctx context.Context, l *launch) error {
 	errs := []error{err}
 	for _, name := range l.groups {
 		by := "group-name"
-		if name = strings.TrimSpace(name); strings.HasPrefix(name, "sg-") { // no name may begin so
+		name = strings.TrimSpace(name)
+		if strings.HasPrefix(name, "sg-") { // no name may begin so
 			by = "group-id"
 		}
 		r, err := s.do(ctx, "DescribeSecurityGroups", filters("vpc-id", vpc, by, cmp.Or(name, " ")))
@@ -109,7 +112,8 @@ func (s *session) resolveNetwork(ctx context.Context, l *launch) error {
 			errs = append(errs, s.missing(err, keyGroups, "security group in "+cut(vpc)+" that is called", name))
 			continue
 		}
-		l.groupIDs, l.account = append(l.groupIDs, r.Groups[0].ID), cut(r.Groups[0].Owner)
+		l.groupIDs = append(l.groupIDs, r.Groups[0].ID)
+		l.account = cut(r.Groups[0].Owner)
 	}
 	return errors.Join(errs...)
 }
@@ -145,7 +149,8 @@ func (s *session) bootImage(ctx context.Context, spec drivers.Spec, l *launch) (
 	if err != nil || len(r.Images) == 0 || s.isNeighbors(r.Images[0]) {
 		return im, s.missing(err, keyImage, "image", id)
 	}
-	switch im = r.Images[0]; {
+	im = r.Images[0]
+	switch {
 	case im.State == "pending":
 		err = drivers.Unavailable(keyImage, "%s is still being made", id)
 	case im.State != "available":
@@ -195,22 +200,27 @@ func (s *session) runRequest(ctx context.Context, spec drivers.Spec) (form, erro
 
 // diskParameters makes all volumes of an image end with their instance, and gives the root volume a size unless that is 0.
 func (im image) diskParameters(gibibytes int) (form, error) {
-	f, n, resized := form{}, 0, false
+	f := form{}
+	n := 0
+	resized := false
 	for _, d := range im.Disks {
 		if d.Snapshot == "" && d.GiB == 0 {
 			continue // an instance store
 		}
 		n++
 		prefix := fmt.Sprintf("BlockDeviceMapping.%d.", n)
-		f[prefix+"DeviceName"], f[prefix+"Ebs.DeleteOnTermination"] = d.Device, "true"
-		f[prefix+"Ebs.SnapshotId"], f[prefix+"Ebs.VolumeSize"] = d.Snapshot, strconv.Itoa(d.GiB)
+		f[prefix+"DeviceName"] = d.Device
+		f[prefix+"Ebs.DeleteOnTermination"] = "true"
+		f[prefix+"Ebs.SnapshotId"] = d.Snapshot
+		f[prefix+"Ebs.VolumeSize"] = strconv.Itoa(d.GiB)
 		if d.Device != im.RootDevice || gibibytes == 0 {
 			continue
 		}
 		if gibibytes < d.GiB {
 			return nil, drivers.Invalid(keyCapacity, "the image needs %d MiB or more", d.GiB*1024)
 		}
-		f[prefix+"Ebs.VolumeSize"], resized = strconv.Itoa(gibibytes), true
+		f[prefix+"Ebs.VolumeSize"] = strconv.Itoa(gibibytes)
+		resized = true
 	}
 	if gibibytes > 0 && !resized {
 		return nil, drivers.Invalid(keyCapacity, "the root device of the image is no EBS volume: delete this setting")

@@ -80,9 +80,11 @@ type form map[string]string
 
 // filters returns a form with filters, from pairs of name and value. Wildcards in the values have no special meaning.
 func filters(pairs ...string) form {
-	f, literal := form{}, strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`)
+	f := form{}
+	literal := strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`)
 	for n := 1; len(pairs) > 1; n, pairs = n+1, pairs[2:] {
-		f[fmt.Sprintf("Filter.%d.Name", n)], f[fmt.Sprintf("Filter.%d.Value.1", n)] = pairs[0], literal.Replace(pairs[1])
+		f[fmt.Sprintf("Filter.%d.Name", n)] = pairs[0]
+		f[fmt.Sprintf("Filter.%d.Value.1", n)] = literal.Replace(pairs[1])
 	}
 	return f
 }
@@ -92,7 +94,8 @@ func (f form) tag(n int, resource string, tags []tag) {
 	prefix := "TagSpecification." + strconv.Itoa(n)
 	f[prefix+".ResourceType"] = resource
 	for i, t := range tags {
-		f[fmt.Sprintf("%s.Tag.%d.Key", prefix, i+1)], f[fmt.Sprintf("%s.Tag.%d.Value", prefix, i+1)] = t.Key, t.Value
+		f[fmt.Sprintf("%s.Tag.%d.Key", prefix, i+1)] = t.Key
+		f[fmt.Sprintf("%s.Tag.%d.Value", prefix, i+1)] = t.Value
 	}
 }
 
@@ -299,7 +302,8 @@ func (s *session) each(ctx context.Context, action string, f form, visit func(*r
 			return err
 		}
 		objects += len(r.Images) + len(r.instances())
-		if visit(r); r.Next == "" {
+		visit(r)
+		if r.Next == "" {
 			return nil
 		}
 		f["NextToken"] = r.Next

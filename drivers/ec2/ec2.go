@@ -105,7 +105,8 @@ func regionIn(text string) string {
 
 // regionOf returns the region that the settings name, or "".
 func regionOf(settings map[string]json.RawMessage) (string, error) {
-	region, zone := drivers.Text(settings, keyRegion), drivers.Text(settings, keyZone)
+	region := drivers.Text(settings, keyRegion)
+	zone := drivers.Text(settings, keyZone)
 	switch {
 	case region != regionIn(region):
 		return "", drivers.Invalid(keyRegion, "give a region like eu-west-1")
@@ -150,9 +151,11 @@ func parseOptions(settings map[string]json.RawMessage) (options, error) {
 		o.groups = strings.Split(cmp.Or(text(keyGroups), defaultGroup), ",")
 	}
 	if len(o.groups) > 16 {
-		o.groups, errs = nil, append(errs, drivers.Invalid(keyGroups, "give at most 16 groups"))
+		o.groups = nil
+		errs = append(errs, drivers.Invalid(keyGroups, "give at most 16 groups"))
 	}
-	if o.spot = text(keySpot) == "true"; !o.spot && cmp.Or(text(keySpot), "false") != "false" {
+	o.spot = text(keySpot) == "true"
+	if !o.spot && cmp.Or(text(keySpot), "false") != "false" {
 		errs = append(errs, drivers.Invalid(keySpot, "give true or false"))
 	}
 	if size, err := strconv.ParseInt(text(keyCapacity), 10, 32); err == nil && size > 0 {

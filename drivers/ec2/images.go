@@ -41,7 +41,9 @@ func (*Driver) Discover(ctx context.Context, c drivers.Call) ([]drivers.Found, e
 func (s *session) discover(ctx context.Context) (all []drivers.Found, err error) {
 	users := map[string]int{} // by image
 	alive := filters("instance-state-name", "pending")
-	alive["Filter.1.Value.2"], alive["Filter.1.Value.3"], alive["Filter.1.Value.4"] = "running", "stopping", "stopped"
+	alive["Filter.1.Value.2"] = "running"
+	alive["Filter.1.Value.3"] = "stopping"
+	alive["Filter.1.Value.4"] = "stopped"
 	err = s.each(ctx, "DescribeInstances", alive, func(r *response) {
 		for _, i := range r.instances() {
 			m := s.machine(i)
@@ -88,7 +90,8 @@ func (*Driver) CreateImage(ctx context.Context, c drivers.Call, want model.Image
 		return drivers.Final(errors.New("give the image a name of 3 to 128 letters, digits, spaces and ()[]./-'@_"))
 	}
 	_, err := with(c, func(s *session) (*response, error) {
-		request, named := c.Key+"/"+want.ID, filters("name", want.Name)
+		request := c.Key + "/" + want.ID
+		named := filters("name", want.Name)
 		named["Owner.1"] = "self"
 		for asked := false; ; {
 			r, err := s.do(ctx, "DescribeImages", named)
@@ -137,7 +140,8 @@ func (d *Driver) Delete(ctx context.Context, c drivers.Call, f drivers.Found) er
 		return drivers.Final(fmt.Errorf("%s was not created by this organization", f.ID))
 	}
 	if f.Kind == drivers.KindMachine {
-		c.Key, c.Handle = f.Key, f.Handle
+		c.Key = f.Key
+		c.Handle = f.Handle
 		return d.Destroy(ctx, c)
 	}
 	_, err := with(c, func(s *session) (*response, error) { return nil, s.deleteImage(ctx, f.ID) })

@@ -52,9 +52,11 @@ func (s *session) machine(i instance) drivers.Machine {
 	}}
 	switch {
 	case i.terminated():
-		m.State, m.Reason = drivers.Gone, cut(i.Reason)
+		m.State = drivers.Gone
+		m.Reason = cut(i.Reason)
 	case i.State == "stopped":
-		m.State, m.Reason = drivers.Stopped, cut(i.Reason)
+		m.State = drivers.Stopped
+		m.Reason = cut(i.Reason)
 	case i.State == "pending":
 		m.State = drivers.Starting
 	}
@@ -101,7 +103,8 @@ func (s *session) checkAccount(ctx context.Context) error {
 		if err != nil || len(r.Groups) > 0 {
 			return err
 		}
-		if f["NextToken"] = r.Next; r.Next == "" {
+		f["NextToken"] = r.Next
+		if r.Next == "" {
 			break
 		}
 	}
@@ -146,9 +149,11 @@ func (*Driver) Create(ctx context.Context, c drivers.Call, spec drivers.Spec) (d
 		case all[0].terminated():
 			return s.machine(all[0]), drivers.Final(fmt.Errorf("the instance was terminated (%s): provision the host for a new one", cut(all[0].Reason)))
 		}
-		if m = s.machine(all[0]); m.State == drivers.Stopped { // provisioning was restarted
+		m = s.machine(all[0])
+		if m.State == drivers.Stopped { // provisioning was restarted
 			_, err = s.do(ctx, "StartInstances", form{"InstanceId.1": all[0].ID})
-			m.State, m.Reason = drivers.Starting, ""
+			m.State = drivers.Starting
+			m.Reason = ""
 		}
 		return m, err
 	})
@@ -221,7 +226,8 @@ func (*Driver) Power(ctx context.Context, c drivers.Call, a drivers.Action) erro
 		}
 		f := form{"InstanceId.1": i.ID}
 		if a == drivers.Off {
-			f["Force"], f["SkipOsShutdown"] = "true", "true"
+			f["Force"] = "true"
+			f["SkipOsShutdown"] = "true"
 		}
 		return s.do(ctx, action, f)
 	})

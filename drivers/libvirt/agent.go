@@ -18,7 +18,8 @@ type AgentDriver struct{ *Driver }
 // Describe implements drivers.Driver.
 func (d AgentDriver) Describe() drivers.Description {
 	about := d.Driver.Describe()
-	about.Name, about.Text = "agent", "libvirt on a host without inbound ports, reached through its agent"
+	about.Name = "agent"
+	about.Text = "libvirt on a host without inbound ports, reached through its agent"
 	about.Connection = model.AgentHostKey
 	return about
 }

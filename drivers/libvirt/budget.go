@@ -48,7 +48,8 @@ func (b *budget) end() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.shares.Add(-b.taken, b.orgID)
-	b.taken, b.ended = 0, true
+	b.taken = 0
+	b.ended = true
 }
 
 // wasRefused reports whether the connection has ended because the share was used up.

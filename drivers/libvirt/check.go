@@ -55,7 +55,8 @@ func (p *plan) checkStorage(ctx context.Context) (poolErr error) {
 	if poolErr != nil {
 		p.pool = &pool{s: p.session, dir: "/"} // enough to check the templates
 	}
-	errs, needed := []error{poolErr}, uint64(reserve)
+	errs := []error{poolErr}
+	needed := uint64(reserve)
 	var base *volume
 	if p.image != "" && poolErr == nil && !p.forbidden {
 		errs = append(errs, p.withBase(func(v *volume) error {
@@ -69,7 +70,8 @@ func (p *plan) checkStorage(ctx context.Context) (poolErr error) {
 	}
 	for _, d := range downloads {
 		size, err := p.probe(ctx, d)
-		errs, needed = append(errs, err), needed+size
+		errs = append(errs, err)
+		needed = needed + size
 	}
 	if p.endpoint.driver != driverLXC {
 		_, err := p.renderDisk(ctx, base)

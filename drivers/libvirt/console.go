@@ -57,7 +57,8 @@ func (*Driver) Output(ctx context.Context, c drivers.Call, w io.Writer) error {
 // Screen implements drivers.Screener.
 func (*Driver) Screen(ctx context.Context, c drivers.Call) (picture []byte, err error) {
 	collect := writerFunc(func(p []byte) (int, error) {
-		if picture = append(picture, p...); len(picture) > maxScreenshot {
+		picture = append(picture, p...)
+		if len(picture) > maxScreenshot {
 			return 0, drivers.Final(errors.New("the screenshot is too large"))
 		}
 		return len(p), nil
@@ -126,7 +127,8 @@ func dialVNC(ctx context.Context, c drivers.Call) (net.Conn, error) {
 		return nil, err
 	}
 	host, port := d.vnc()
-	dial, ip := s.tunnel, net.ParseIP(host)
+	dial := s.tunnel
+	ip := net.ParseIP(host)
 	switch {
 	case !d.active():
 		return nil, errOff
@@ -135,7 +137,8 @@ func dialVNC(ctx context.Context, c drivers.Call) (net.Conn, error) {
 	case dial == nil && ip.IsLoopback():
 		return nil, drivers.Invalid(keyURL, "VNC listens on %s of the hypervisor, and TLS cannot forward it: use qemu+ssh, or another address in %s", host, domainFile)
 	case dial == nil && ip.IsUnspecified():
-		dial, host = c.Reach.DialContext, s.endpoint.host
+		dial = c.Reach.DialContext
+		host = s.endpoint.host
 	case dial == nil:
 		dial = c.Reach.DialContext
 	case ip.IsUnspecified():

@@ -144,7 +144,8 @@ func (p *plan) ensureDisk(ctx context.Context) (created bool, err error) {
 
 func (p *plan) ensureDiskOn(ctx context.Context, base *volume) (created bool, err error) {
 	// libvirt lists a volume while it still writes it, so only the marker says that it is complete.
-	name, marker := p.disk(), p.part(partCopied+"-"+digest(p.image+p.checksum))
+	name := p.disk()
+	marker := p.part(partCopied + "-" + digest(p.image+p.checksum))
 	exists, diskErr := p.pool.has(name)
 	if complete, err := p.pool.has(marker); exists && complete || err != nil || diskErr != nil {
 		return false, cmp.Or(diskErr, err)
@@ -252,13 +253,16 @@ func (p *plan) installing(dom *domain, progress string) drivers.Machine {
 	if m.State == drivers.Paused {
 		progress = "the installation is paused: " + cmp.Or(m.Reason, "resume the machine") + " (muster machine resume HOST)"
 	}
-	m.State, m.Step, m.Progress = drivers.Preparing, drivers.StepInstall, progress
+	m.State = drivers.Preparing
+	m.Step = drivers.StepInstall
+	m.Progress = progress
 	return m
 }
 
 // followInstaller does the next step for a domain that is defined with an installer.
 func (d *Driver) followInstaller(ctx context.Context, p *plan, dom *domain) (drivers.Machine, error) {
-	done, reason := p.spec.Installer == drivers.InstallerDone, virt.DomainShutoffReason(dom.reason)
+	done := p.spec.Installer == drivers.InstallerDone
+	reason := virt.DomainShutoffReason(dom.reason)
 	switch {
 	case done && dom.active():
 		return p.installing(dom, "the installer is done; waiting for its reboot"), p.forceReboot(dom, d.now())

@@ -27,7 +27,9 @@ func (*Driver) Discover(ctx context.Context, c drivers.Call) ([]drivers.Found, e
 }
 
 func (s *session) discover() (found []drivers.Found, err error) {
-	attached, foreign := map[string]int{}, map[string]bool{} // by path: the number of domains, and whether a person made one
+	// By path: the number of domains, and whether a person made one.
+	attached := map[string]int{}
+	foreign := map[string]bool{}
 	err = s.eachDomain(func(d *domain) {
 		found = append(found, s.foundMachine(d))
 		for _, path := range storagePaths(d.doc) {
@@ -39,8 +41,10 @@ func (s *session) discover() (found []drivers.Found, err error) {
 		return nil, err
 	}
 	volumes, err := s.volumes(func(string) bool { return true })
-	overlays, labels := map[string]int{}, map[string]string{} // by path
-	sizes := map[string]int64{}                               // by name
+	// By path.
+	overlays := map[string]int{}
+	labels := map[string]string{}
+	sizes := map[string]int64{} // by name
 	for _, v := range volumes {
 		sizes[v.ref.Name] = int64(v.allocation)
 		overlays[v.backing]++
@@ -61,10 +65,13 @@ func (s *session) discover() (found []drivers.Found, err error) {
 			isLoopName(v.ref.Name), !ours && v.ref.Pool != s.handle.Pool:
 			continue
 		case ours && n.key == imageKey:
-			f.Kind, f.Name, f.Owner = drivers.KindImage, cmp.Or(labels[v.path], incomplete), s.ownerOf(n)
+			f.Kind = drivers.KindImage
+			f.Name = cmp.Or(labels[v.path], incomplete)
+			f.Owner = s.ownerOf(n)
 			f.Overlays += attached[v.path]
 		case ours && !foreign[v.path]:
-			f.Key, f.Owner = n.key, s.ownerOf(n)
+			f.Key = n.key
+			f.Owner = s.ownerOf(n)
 			f.Size += sizes[n.loopName()]
 		case attached[v.path] == 0 && (v.format == formatRaw || v.format == formatQCOW2):
 			f.Kind = drivers.KindImage
@@ -82,7 +89,9 @@ func (s *session) foundMachine(d *domain) drivers.Found {
 	f.State, _ = d.status()
 	if f.Key != "" {
 		h := s.handle
-		h.Pool, h.Key, h.Owner = d.meta.Pool, f.Key, d.meta.Volumes
+		h.Pool = d.meta.Pool
+		h.Key = f.Key
+		h.Owner = d.meta.Volumes
 		f.Handle = h.String()
 		f.Properties = map[string]string{"pool": d.meta.Pool}
 	}

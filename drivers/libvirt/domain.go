@@ -103,7 +103,9 @@ func (s *session) readDomain(id virt.UUID) (*domain, error) {
 	if err != nil {
 		return nil, wrap("read the domain", err)
 	}
-	d.ref.Name, d.state, d.reason = d.doc.Name, virt.DomainState(state), reason
+	d.ref.Name = d.doc.Name
+	d.state = virt.DomainState(state)
+	d.reason = reason
 	var all struct {
 		Ours metadata `xml:"urn:muster:libvirt machine"`
 	}

@@ -172,7 +172,8 @@ func (p *plan) fetchInstaller(ctx context.Context) error {
 
 // fetchImage downloads the image and marks it as complete once it is verified.
 func (p *plan) fetchImage(ctx context.Context) error {
-	name, label := p.imageName(p.checksum), path.Base(publicURL(p.image))
+	name := p.imageName(p.checksum)
+	label := path.Base(publicURL(p.image))
 	if v, err := p.pool.verifiedImage(name); v != nil || err != nil {
 		return err // another call has just finished
 	}

@@ -77,7 +77,9 @@ func (g *guard) Write(p []byte) (int, error) {
 		g.unsent = int(binary.BigEndian.Uint32(p))
 		if h := parseHeader(p); h.Type == socket.Call {
 			h.Type = socket.Reply
-			g.expected, g.replied, g.drained = h, false, false
+			g.expected = h
+			g.replied = false
+			g.drained = false
 		}
 	}
 	g.unsent -= len(p)
@@ -140,7 +142,9 @@ func readPacket(r io.Reader) []byte {
 func (g *guard) admit(packet []byte) []byte {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	switch h, want := parseHeader(packet), g.expected; {
+	h := parseHeader(packet)
+	want := g.expected
+	switch {
 	case h.Program != remoteProgram:
 		return nil
 	case h.Type == socket.Message && h.Procedure == procLifecycleEvent:
@@ -264,14 +268,16 @@ type xdrScanner struct {
 }
 
 func (x *xdrScanner) skip(n uint64) {
-	if x.short = x.short || n > uint64(len(x.rest)); !x.short {
+	x.short = x.short || n > uint64(len(x.rest))
+	if !x.short {
 		x.rest = x.rest[n:]
 	}
 }
 
 func (x *xdrScanner) word() uint64 {
 	start := x.rest
-	if x.skip(4); x.short {
+	x.skip(4)
+	if x.short {
 		return 0
 	}
 	return uint64(binary.BigEndian.Uint32(start))

@@ -216,7 +216,8 @@ func (s *session) resetDomain(p *pool, d *domain, image string) (string, error) 
 	}
 	for _, disk := range original.Devices.Disks {
 		if diskPath(disk) == p.path(s.disk()) {
-			disk.Source.File.File, disk.BackingStore = p.path(image), nil
+			disk.Source.File.File = p.path(image)
+			disk.BackingStore = nil
 			doc.Devices.Disks = append(doc.Devices.Disks, disk)
 		}
 	}

@@ -82,7 +82,8 @@ func TestDownloadsAreLimitedPerOrganizationAndNode(t *testing.T) {
 	if got := fmt.Sprint(d.beginCopy("a"), d.beginCopy("a"), d.beginCopy("b"), d.beginCopy("c")); got != "true false true false" {
 		t.Error(got)
 	}
-	if d.endCopy("a"); !d.beginCopy("c") {
+	d.endCopy("a")
+	if !d.beginCopy("c") {
 		t.Error("a finished download keeps its place")
 	}
 	d.now = func() time.Time { return time.Now().Add(copyTurn) }
@@ -294,8 +295,10 @@ func FuzzStream(f *testing.F) {
 	packet := func(kind, status uint32, payload ...uint32) []byte {
 		return append(words(headerSize+4*uint32(len(payload)), remoteProgram, 1, procDownload, kind, 1, status), words(payload...)...)
 	}
-	reply, finished := packet(socket.Reply, socket.StatusOK), packet(socket.Stream, socket.StatusOK)
-	data, end := packet(socket.Stream, socket.StatusContinue, 7), packet(socket.Stream, socket.StatusContinue)
+	reply := packet(socket.Reply, socket.StatusOK)
+	finished := packet(socket.Stream, socket.StatusOK)
+	data := packet(socket.Stream, socket.StatusContinue, 7)
+	end := packet(socket.Stream, socket.StatusContinue)
 	f.Add(slices.Concat(reply, data, reply, end, end, finished, data))
 	f.Add(slices.Concat(data, end, reply, finished, finished))
 	f.Add(slices.Concat(packet(socket.Reply, socket.StatusError, 1, 0, 1, 0, 0), data))
@@ -308,7 +311,8 @@ func FuzzStream(f *testing.F) {
 			theirs.Write(sent)
 			theirs.Close()
 		}()
-		want, ended := uint32(socket.Reply), false
+		want := uint32(socket.Reply)
+		ended := false
 		for p := readPacket(g); p != nil; p = readPacket(g) {
 			h := parseHeader(p)
 			if h.Type == socket.Message && h.Procedure == procLifecycleEvent {
@@ -317,7 +321,8 @@ func FuzzStream(f *testing.F) {
 			if ended || h.Type != want && h.Status != socket.StatusError {
 				t.Fatalf("passed %+v; the call has ended: %t", h, ended)
 			}
-			want, ended = socket.Stream, h.Status == socket.StatusError || h.Type == socket.Stream && len(p) == headerSize
+			want = socket.Stream
+			ended = h.Status == socket.StatusError || h.Type == socket.Stream && len(p) == headerSize
 		}
 	})
 }

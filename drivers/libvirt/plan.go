@@ -39,7 +39,8 @@ func newPlan(c drivers.Call, spec drivers.Spec) (*plan, error) {
 		return p, err
 	}
 	if pathErr := src.checkPaths(target.endpoint.transport); pathErr != nil {
-		p.forbidden, err = true, errors.Join(err, pathErr)
+		p.forbidden = true
+		err = errors.Join(err, pathErr)
 	}
 	if spec.Agentless && src.kernel == "" && target.endpoint.driver == driverLXC {
 		err = errors.Join(err, drivers.Invalid(model.ProvisionAgent, "a container gets no user data, so it cannot report done: use a virtual machine, or an image with the agent"))
@@ -79,7 +80,8 @@ func (p *plan) render(ctx context.Context, of drivers.FileOf, name, mode string)
 		keyMemory:  p.memory, keyCPUs: p.cpus, keyCapacity: cmp.Or(p.capacity, defaultCapacity),
 		keyArch: p.arch, keyMAC: p.mac, keyFirmware: p.firmware,
 	}
-	if vars["_type"] = nil; p.forcedType() != "" { // nil replaces the value of previews
+	vars["_type"] = nil
+	if p.forcedType() != "" { // nil replaces the value of previews
 		vars["_type"] = p.forcedType()
 	}
 	if p.endpoint.path == "/system" { // SELinux lets libvirt write logs only there
@@ -116,7 +118,9 @@ func (p *plan) renderDomain(ctx context.Context, mode string) (*libvirtxml.Domai
 	if doc.OS == nil || doc.OS.Type == nil {
 		return nil, drivers.Invalid(domainFile, "the element <os> with <type> is missing")
 	}
-	doc.Type, doc.Name, doc.UUID = cmp.Or(p.forcedType(), doc.Type), cmp.Or(doc.Name, p.spec.Host), formatUUID(p.id)
+	doc.Type = cmp.Or(p.forcedType(), doc.Type)
+	doc.Name = cmp.Or(doc.Name, p.spec.Host)
+	doc.UUID = formatUUID(p.id)
 	if len(doc.Devices.Interfaces) > 0 {
 		doc.Devices.Interfaces[0].MAC = &libvirtxml.DomainInterfaceMAC{Address: p.mac}
 	}
@@ -133,7 +137,9 @@ func (p *plan) metadata(mode string, earlier *domain) (metadata, error) {
 		Pool: p.handle.Pool, Volumes: p.handle.Owner, Mode: mode, Retries: p.spec.Retries, Memory: p.memory, CPUs: p.cpus,
 	}
 	if earlier != nil {
-		m.Image, m.ImageSize, m.ImageTime = earlier.meta.Image, earlier.meta.ImageSize, earlier.meta.ImageTime
+		m.Image = earlier.meta.Image
+		m.ImageSize = earlier.meta.ImageSize
+		m.ImageTime = earlier.meta.ImageTime
 		return m, nil
 	}
 	if p.endpoint.driver != driverQEMU || p.image == "" { // a container has a copy
@@ -179,7 +185,8 @@ func fitToCapabilities(doc *libvirtxml.Domain, text string) error {
 	}
 	const best = "maximum" // since libvirt 7.1
 	if cpu := cmp.Or(doc.CPU, &libvirtxml.DomainCPU{}); doc.Type == driverQEMU && cpu.Model == nil && slices.Contains([]string{"", "host-passthrough", best}, cpu.Mode) {
-		doc.CPU, cpu.Mode = cpu, ""
+		doc.CPU = cpu
+		cpu.Mode = ""
 		if slices.ContainsFunc(caps.CPU.Modes, func(m libvirtxml.DomainCapsCPUMode) bool { return m.Name == best && m.Supported == "yes" }) {
 			cpu.Mode = best
 		}
@@ -218,7 +225,8 @@ func (p *plan) usesDisk(doc *libvirtxml.Domain) bool {
 func (p *plan) renderDisk(ctx context.Context, base *volume) (*libvirtxml.StorageVolume, error) {
 	if base != nil {
 		least := int(mebibytes(base.capacity))
-		if p.capacity = cmp.Or(p.capacity, least); p.capacity < least {
+		p.capacity = cmp.Or(p.capacity, least)
+		if p.capacity < least {
 			return nil, drivers.Invalid(keyCapacity, "the disk would be smaller than its image: give at least %d", least)
 		}
 	}
@@ -230,7 +238,8 @@ func (p *plan) renderDisk(ctx context.Context, base *volume) (*libvirtxml.Storag
 	if err := parseXML(string(text), doc); err != nil {
 		return nil, drivers.Invalid(diskFile, "the result is not volume XML: %.200s", err)
 	}
-	doc.Name, doc.Target.Path = p.disk(), ""
+	doc.Name = p.disk()
+	doc.Target.Path = ""
 	if base == nil {
 		return doc, nil
 	}

@@ -73,7 +73,9 @@ func (p *pool) load() error {
 		return drivers.Invalid(keyPool, "the pool %q has the type %s: name one of type dir, fs or netfs", p.ref.Name, doc.Type)
 	}
 	state, _, _, free, err := p.s.rpc.StoragePoolGetInfo(p.ref)
-	p.dir, p.free, p.active = doc.Target.Path, free, state != uint8(virt.StoragePoolInactive)
+	p.dir = doc.Target.Path
+	p.free = free
+	p.active = state != uint8(virt.StoragePoolInactive)
 	return wrap("read the pool", err)
 }
 
@@ -166,7 +168,8 @@ func (s *session) getVolume(ref virt.StorageVol) (*volume, error) {
 		return nil, nil
 	}
 	doc := newVolume("", formatRaw) // a hypervisor may leave out any element
-	doc.BackingStore, doc.Target.Timestamps = &libvirtxml.StorageVolumeBackingStore{}, &libvirtxml.StorageVolumeTargetTimestamps{}
+	doc.BackingStore = &libvirtxml.StorageVolumeBackingStore{}
+	doc.Target.Timestamps = &libvirtxml.StorageVolumeTargetTimestamps{}
 	if err = cmp.Or(err, parseXML(text, doc)); err != nil {
 		return nil, wrap("read the volume "+ref.Name, err)
 	}

@@ -109,21 +109,26 @@ func (s *session) power(d *domain, a drivers.Action) (err error) {
 			_, err = s.startDomain(func() (virt.Domain, error) { return d.ref, s.rpc.DomainCreate(d.ref) })
 		}
 	case drivers.Pause:
-		want, err = drivers.Paused, s.rpc.DomainSuspend(d.ref)
+		want = drivers.Paused
+		err = s.rpc.DomainSuspend(d.ref)
 	case drivers.Stop:
 		if err := s.setAutostart(d, false); err != nil {
 			return err
 		}
-		if want, err = drivers.Stopped, s.resume(d); err == nil {
+		want = drivers.Stopped
+		err = s.resume(d)
+		if err == nil {
 			err = s.rpc.DomainShutdown(d.ref)
 		}
 	case drivers.Off:
 		if err := cmp.Or(s.setAutostart(d, false), s.deleteSavedMemory(d)); err != nil {
 			return err
 		}
-		want, err = drivers.Stopped, s.turnOff(d)
+		want = drivers.Stopped
+		err = s.turnOff(d)
 	case drivers.Reboot:
-		want, err = "", s.rpc.DomainReboot(d.ref, 0)
+		want = ""
+		err = s.rpc.DomainReboot(d.ref, 0)
 	default:
 		return drivers.Final(fmt.Errorf("there is no power action %q", a))
 	}

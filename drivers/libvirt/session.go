@@ -70,7 +70,8 @@ func connect(ctx context.Context, c drivers.Call) (*session, error) {
 		g.memory = &budget{shares: c.Memory, orgID: c.Owner.Organization}
 		context.AfterFunc(ctx, g.memory.end)
 	}
-	s.rpc, s.tunnel = virt.NewWithDialer(g), tunnel
+	s.rpc = virt.NewWithDialer(g)
+	s.tunnel = tunnel
 	if err = s.rpc.ConnectToURI(virt.ConnectURI(s.endpoint.driver + "://" + cmp.Or(s.endpoint.path, "/"))); err == nil {
 		if err := s.identify(); err != nil {
 			s.close()
@@ -103,7 +104,8 @@ func (s *session) identify() error {
 	}
 	host, err := os.Hostname()
 	if s.handle.Host == "" {
-		s.handle.Host, s.handle.PoolID = host, formatUUID(pool.UUID)
+		s.handle.Host = host
+		s.handle.PoolID = formatUUID(pool.UUID)
 	}
 	if host != s.handle.Host && formatUUID(pool.UUID) != s.handle.PoolID {
 		return drivers.Unavailable(keyURL, "the machine is on %s, but on this node the URL means %s: make the node on %[1]s the leader, and use qemu+ssh for new machines",

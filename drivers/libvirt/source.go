@@ -48,7 +48,8 @@ func parseSource(d *drivers.Distribution) (source, error) {
 		}
 	}
 	if src.image == "" {
-		src.kernel, src.initrd = d.BelowMirror(keyKernel), d.BelowMirror(keyInitrd)
+		src.kernel = d.BelowMirror(keyKernel)
+		src.initrd = d.BelowMirror(keyInitrd)
 		return src, nil
 	}
 	if s.text(keyChecksum) == "" && !isURL(src.image) {
@@ -207,7 +208,8 @@ func (p *plan) findBase(pool *pool) (*volume, error) {
 	if isURL(p.image) {
 		return pool.verifiedImage(p.imageName(p.checksum))
 	}
-	name, get := path.Base(p.image), pool.find
+	name := path.Base(p.image)
+	get := pool.find
 	if n, ours := parseVolumeName(name); ours || isLoopName(name) {
 		if n.key != imageKey || !p.owns(n) {
 			return nil, drivers.Invalid(keyImage, "%s is not an image of this organization", name)

@@ -55,13 +55,16 @@ func (s *session) resize(d *domain, o options) error {
 		if err := s.checkMemory(o.memory); err != nil {
 			return err
 		}
-		doc.Memory, doc.CurrentMemory = &libvirtxml.DomainMemory{Value: uint(o.memory), Unit: "MiB"}, nil
+		doc.Memory = &libvirtxml.DomainMemory{Value: uint(o.memory), Unit: "MiB"}
+		doc.CurrentMemory = nil
 	}
 	if d.meta.CPUs != o.cpus {
 		doc.VCPU = cmp.Or(doc.VCPU, &libvirtxml.DomainVCPU{})
-		doc.VCPU.Value, doc.VCPU.Current = uint(o.cpus), 0
+		doc.VCPU.Value = uint(o.cpus)
+		doc.VCPU.Current = 0
 	}
-	d.meta.Memory, d.meta.CPUs = o.memory, o.cpus
+	d.meta.Memory = o.memory
+	d.meta.CPUs = o.cpus
 	d.meta.writeTo(doc)
 	s.call.Report(drivers.StepStart, fmt.Sprintf("applying %s = %d and %s = %d", keyMemory, o.memory, keyCPUs, o.cpus))
 	if err = s.define(doc); refused(err) {
@@ -74,7 +77,8 @@ func (s *session) resize(d *domain, o options) error {
 // takes its loop device, or libvirt misses its first message. libvirt could then neither shut it down nor notice its end.
 func (s *session) startDomain(create func() (virt.Domain, error)) (ref virt.Domain, err error) {
 	for range startAttempts {
-		if ref, err = create(); s.endpoint.driver != driverLXC {
+		ref, err = create()
+		if s.endpoint.driver != driverLXC {
 			break
 		}
 		if err == nil {

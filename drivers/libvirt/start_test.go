@@ -15,21 +15,24 @@ func losingDaemon(conn net.Conn, losses int) {
 	const procDestroy, procIsActive, procSignal = 12, 150, 295
 	for call := readPacket(conn); call != nil; call = readPacket(conn) {
 		h := parseHeader(call)
-		status, result := uint32(socket.StatusOK), words(0)
+		status := uint32(socket.StatusOK)
+		result := words(0)
 		switch {
 		case h.Procedure == procDestroy:
 			losses--
 		case h.Procedure == procIsActive:
 			result = words(1)
 		case h.Procedure == procSignal && losses > 0:
-			status, result = socket.StatusError, words(uint32(virt.ErrOperationInvalid), 0, 1, 0, 0)
+			status = socket.StatusError
+			result = words(uint32(virt.ErrOperationInvalid), 0, 1, 0, 0)
 		}
 		conn.Write(append(words(headerSize+uint32(len(result)), remoteProgram, 1, h.Procedure, socket.Reply, uint32(h.Serial), status), result...))
 	}
 }
 
 func TestContainerIsStartedAgainIfFakeDaemonLosesIt(t *testing.T) {
-	busy, broken := errors.New("Unable to attach /a to loop device: Device or resource busy"), errors.New("no such file")
+	busy := errors.New("Unable to attach /a to loop device: Device or resource busy")
+	broken := errors.New("no such file")
 	for name, c := range map[string]struct {
 		losses     int
 		firstError error
@@ -52,7 +55,8 @@ func TestContainerIsStartedAgainIfFakeDaemonLosesIt(t *testing.T) {
 			}
 			starts := 0
 			_, err := s.startDomain(func() (virt.Domain, error) {
-				if starts++; starts == 1 {
+				starts++
+				if starts == 1 {
 					return virt.Domain{}, c.firstError
 				}
 				return virt.Domain{}, nil

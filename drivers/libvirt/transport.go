@@ -96,7 +96,8 @@ func (e endpoint) dial(ctx context.Context, c drivers.Call) (conn net.Conn, tunn
 	}
 	if err != nil && e.socket == "" { // newer systems have one daemon for each driver
 		if modular, modularErr := tunnel(ctx, "unix", "/var/run/libvirt/virt"+e.driver+"d-sock"); modularErr == nil {
-			conn, err = modular, nil
+			conn = modular
+			err = nil
 		}
 	}
 	if err != nil {

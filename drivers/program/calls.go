@@ -74,7 +74,9 @@ func (d *Driver) call(ctx context.Context, c drivers.Call, verb string, req requ
 	if c.Key == "" && verb != "check" && verb != "discover" {
 		return r, drivers.Final(errors.New("the call names no machine"))
 	}
-	req.Key, req.Cluster, req.Organization = c.Key, c.Owner.Cluster, c.Owner.Organization
+	req.Key = c.Key
+	req.Cluster = c.Owner.Cluster
+	req.Organization = c.Owner.Organization
 	if req.Settings, r.at, err = d.settings(c, verb == "check" || verb == "create"); err != nil {
 		return r, err
 	}
@@ -87,7 +89,8 @@ func (d *Driver) call(ctx context.Context, c drivers.Call, verb string, req requ
 		err = decode(out, &r)
 	}
 	mask := d.masker(req)
-	if r.Reason = mask(r.Reason); err != nil {
+	r.Reason = mask(r.Reason)
+	if err != nil {
 		return r, errors.New(mask(fmt.Sprintf("%s %s: %v", d.name, verb, err)))
 	}
 	for key, value := range r.Properties {
@@ -231,6 +234,7 @@ func (d discoverer) Delete(ctx context.Context, c drivers.Call, f drivers.Found)
 	if f.Key == "" || f.Owner.Organization != c.Owner.Organization {
 		return drivers.Final(fmt.Errorf("%s was not created by this organization", f.ID))
 	}
-	c.Key, c.Handle = f.Key, f.Handle
+	c.Key = f.Key
+	c.Handle = f.Handle
 	return d.Destroy(ctx, c)
 }

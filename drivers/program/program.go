@@ -151,7 +151,8 @@ func (p parameter) value(settings map[string]json.RawMessage) (json.RawMessage, 
 	if drivers.Text(settings, p.Key) == "" {
 		settings = map[string]json.RawMessage{p.Key: p.Default}
 	}
-	value, text := settings[p.Key], drivers.Text(settings, p.Key)
+	value := settings[p.Key]
+	text := drivers.Text(settings, p.Key)
 	if err := new(jsonschema.Checker).Check(schema, value); err != nil {
 		return nil, drivers.Invalid(p.Key, "%v", err)
 	}
@@ -216,13 +217,15 @@ func (d *Driver) settings(c drivers.Call, creates bool) (values map[string]json.
 	given := map[string]json.RawMessage{}
 	maps.Copy(given, c.Settings)
 	maps.Copy(given, kept.Settings)
-	values, h := map[string]json.RawMessage{}, handle{Key: c.Key, Settings: map[string]json.RawMessage{}}
+	values = map[string]json.RawMessage{}
+	h := handle{Key: c.Key, Settings: map[string]json.RawMessage{}}
 	for _, p := range d.about.Parameters {
 		value, invalid := p.value(given)
 		if invalid != nil && (creates || p.Connection || p.secret()) {
 			err = errors.Join(err, invalid)
 		}
-		if values[p.Key] = value; invalid != nil {
+		values[p.Key] = value
+		if invalid != nil {
 			values[p.Key] = p.Default
 		}
 		if p.Connection && !p.secret() {

@@ -23,10 +23,14 @@ func run(ctx context.Context, path, verb string, request []byte) ([]byte, error)
 	defer cancel()
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
-	stdout, stderr := &output{stop: stop}, &output{stop: stop}
+	stdout := &output{stop: stop}
+	stderr := &output{stop: stop}
 	cmd := exec.CommandContext(ctx, path, verb)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(request), stdout, stderr
-	cmd.Dir, cmd.Env = "/", []string{"PATH=" + os.Getenv("PATH"), "HOME=" + os.Getenv("HOME"), "LANG=C.UTF-8"}
+	cmd.Stdin = bytes.NewReader(request)
+	cmd.Stdout = stdout
+	cmd.Stderr = stderr
+	cmd.Dir = "/"
+	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "HOME=" + os.Getenv("HOME"), "LANG=C.UTF-8"}
 	cmd.WaitDelay = 3 * time.Second // for children that keep its output open
 	isolate(cmd)
 	runtime.LockOSThread() // the program is killed when the thread that started it ends

@@ -83,7 +83,8 @@ func proxyReply(packet []byte, service netip.AddrPort, direct bool) *dhcpv4.DHCP
 	if err != nil || req.OpCode != dhcpv4.OpcodeBootRequest || !strings.HasPrefix(req.ClassIdentifier(), vendorClass) {
 		return nil
 	}
-	kind, file := dhcpv4.MessageTypeOffer, bootFile(req, service)
+	kind := dhcpv4.MessageTypeOffer
+	file := bootFile(req, service)
 	switch asked := req.MessageType(); {
 	case file == "":
 		return nil

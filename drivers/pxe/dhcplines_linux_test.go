@@ -31,7 +31,10 @@ func startDHCPServer(t *testing.T, dir, command string) net.PacketConn {
 	}
 	server := exec.CommandContext(t.Context(), "sh", "-ec", "read x; ip addr add 10.9.0.1/24 dev server; ip link set server up; "+
 		"until ip link show server | grep -q 'state UP'; do sleep 0.1; done; exec "+command)
-	server.Dir, server.Stdout, server.Stderr, server.SysProcAttr = dir, t.Output(), t.Output(), &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET}
+	server.Dir = dir
+	server.Stdout = t.Output()
+	server.Stderr = t.Output()
+	server.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET}
 	begin, _ := server.StdinPipe()
 	if err := server.Start(); err != nil {
 		t.Fatal(err)
@@ -89,7 +92,8 @@ func TestDHCPServersNameTheRightFileWithThePastedLines(t *testing.T) {
 	for _, lines := range pxe.New().DHCP(service).Servers {
 		t.Run(lines.Name, func(t *testing.T) {
 			t.Parallel()
-			server, dir := servers[lines.Name], t.TempDir()
+			server := servers[lines.Name]
+			dir := t.TempDir()
 			program, err := exec.LookPath("/usr/sbin/" + server.program)
 			if err != nil {
 				t.Skip(err)

@@ -50,7 +50,8 @@ func extentOf(image []byte, record int) (offset, size int, ok bool) {
 	if record+recordName > len(image) {
 		return 0, 0, false
 	}
-	start, n := int64(binary.LittleEndian.Uint32(image[record+recordExtent:]))*sector, int64(binary.LittleEndian.Uint32(image[record+recordSize:]))
+	start := int64(binary.LittleEndian.Uint32(image[record+recordExtent:])) * sector
+	n := int64(binary.LittleEndian.Uint32(image[record+recordSize:]))
 	if start+n > int64(len(image)) {
 		return 0, 0, false
 	}

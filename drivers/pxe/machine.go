@@ -46,7 +46,8 @@ func (h handle) machine(state drivers.State) drivers.Machine {
 
 func (h handle) preparing(step drivers.Step, progress string) drivers.Machine {
 	m := h.machine(drivers.Preparing)
-	m.Step, m.Progress = step, progress
+	m.Step = step
+	m.Progress = progress
 	return m
 }
 

@@ -153,7 +153,8 @@ func (*Driver) Boot(ctx context.Context, c drivers.Call, s drivers.Spec, r drive
 	script, err := render(ctx, s, drivers.OfPlatform, scriptFile, map[string]any{
 		"_kernel": kernel, "_initrd": initrd, "_mac": r.MAC, "_firmware": r.Firmware, "_failure_url": r.FailureURL,
 	})
-	if script = bytes.TrimLeft(script, " \t\r\n"); err == nil && !bytes.HasPrefix(script, []byte("#!ipxe")) {
+	script = bytes.TrimLeft(script, " \t\r\n")
+	if err == nil && !bytes.HasPrefix(script, []byte("#!ipxe")) {
 		return nil, drivers.Invalid(scriptFile, "the result must begin with #!ipxe")
 	}
 	return script, err

@@ -44,7 +44,8 @@ func withBMC(c drivers.Call, fake *bmctest.FakeRedfish, mac string) drivers.Call
 
 func TestDriverWithFakeRedfish(t *testing.T) {
 	t.Parallel()
-	fakes, cutAfter := map[string]*bmctest.FakeRedfish{}, 0
+	fakes := map[string]*bmctest.FakeRedfish{}
+	cutAfter := 0
 	var newest *bmctest.FakeRedfish
 	drivertest.Run(t, drivertest.Subject{
 		Driver: New(), Spec: testSpec, Keeps: true,
@@ -85,7 +86,8 @@ type job struct {
 
 func newJob(t *testing.T) *job {
 	j := &job{t: t, fake: bmctest.NewFakeRedfish(t), spec: testSpec(""), clock: time.Now()}
-	j.Driver, j.call = &Driver{now: func() time.Time { return j.clock }}, withBMC(drivers.Call{Key: "key"}, j.fake, "52:54:00:00:00:01")
+	j.Driver = &Driver{now: func() time.Time { return j.clock }}
+	j.call = withBMC(drivers.Call{Key: "key"}, j.fake, "52:54:00:00:00:01")
 	return j
 }
 
@@ -95,7 +97,8 @@ func (j *job) want(text string, boots ...string) {
 	got := ""
 	for range 3 {
 		m, err := j.Create(j.t.Context(), j.call, j.spec)
-		if got = fmt.Sprint(m.State, " ", m.Progress); err != nil {
+		got = fmt.Sprint(m.State, " ", m.Progress)
+		if err != nil {
 			got = fmt.Sprint("final: ", drivers.IsFinal(err), ", ", err)
 		} else {
 			j.call.Handle = m.Handle
@@ -110,7 +113,8 @@ func TestFakeMachineThatHangsAfterItsInstallerIsRestartedOnceFromItsDisk(t *test
 	t.Parallel()
 	j := newJob(t)
 	j.want("boots from the network", "Pxe")
-	j.spec.Installations, j.spec.Installer = 1, drivers.InstallerDone
+	j.spec.Installations = 1
+	j.spec.Installer = drivers.InstallerDone
 	j.want("restarts from its disk", "Pxe")
 	if m := j.fake.Machine(); m.Target != "Hdd" || m.Override != "Continuous" {
 		t.Errorf("after the installation the machine is %+v", m)
@@ -128,7 +132,8 @@ func TestRunningInstallerIsNotDisturbedByAFakeBMC(t *testing.T) {
 	j := newJob(t)
 	j.spec.Installations = 1 // the handle of the first call was lost
 	j.fake.Update(func(m *bmctest.Machine) { m.Status = http.StatusInternalServerError })
-	if j.want("the installer is running"); j.fake.Machine().Requests != 0 {
+	j.want("the installer is running")
+	if j.fake.Machine().Requests != 0 {
 		t.Errorf("the BMC was asked: %+v", j.fake.Machine())
 	}
 }
@@ -158,7 +163,8 @@ func TestCheckNamesEachWrongSettingAndLeavesTheFakeBMCAlone(t *testing.T) {
 	} {
 		for _, value := range values {
 			j := newJob(t)
-			j.call.Settings[key], j.spec.Distribution.Settings[key] = model.ToJSON(value), model.ToJSON(value)
+			j.call.Settings[key] = model.ToJSON(value)
+			j.spec.Distribution.Settings[key] = model.ToJSON(value)
 			_, findings := j.Check(t.Context(), j.call, j.spec)
 			if m := j.fake.Machine(); len(findings) != 1 || findings[0].Setting != key || findings[0].Temporary || m.On || m.Target != "None" {
 				t.Errorf("%s = %q: %v; the machine is %+v", key, value, findings, m)

@@ -148,7 +148,8 @@ func (s *Service) Serve(ctx context.Context) error {
 // sendFile sends a build of iPXE by TFTP.
 func (s *Service) sendFile(name string, to io.ReaderFrom) error {
 	name = strings.TrimSuffix(name, "\xff") // some firmware reads on into the end mark of the DHCP options
-	if name = strings.TrimPrefix(name, "/"); name != BIOSFile && name != UEFIFile {
+	name = strings.TrimPrefix(name, "/")
+	if name != BIOSFile && name != UEFIFile {
 		return errors.New("file not found")
 	}
 	select {
@@ -184,7 +185,8 @@ func (s *Service) serveScript(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	from, _ := netip.ParseAddrPort(r.RemoteAddr) // that of a TCP connection
-	req.From, req.FailureURL = from.Addr(), s.bootURL(r, req.ID)+"&mac="+req.MAC+"&failed=1"
+	req.From = from.Addr()
+	req.FailureURL = s.bootURL(r, req.ID) + "&mac=" + req.MAC + "&failed=1"
 	script, err := s.script(r.Context(), req)
 	switch {
 	case err != nil:

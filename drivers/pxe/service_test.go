@@ -99,7 +99,8 @@ func TestMachineGetsItsScriptOrTheDiskAndNeverAnError(t *testing.T) {
 		"mac=52:54:00:00:00:0a":                               "begin with /boot.ipxe\n",
 	} {
 		w := httptest.NewRecorder()
-		if s.serveScript(w, httptest.NewRequest(http.MethodGet, "/machine.ipxe?"+query, nil)); w.Body.String() != want {
+		s.serveScript(w, httptest.NewRequest(http.MethodGet, "/machine.ipxe?"+query, nil))
+		if w.Body.String() != want {
 			t.Errorf("%s: got %q, want %q", query, w.Body, want)
 		}
 	}

@@ -26,7 +26,9 @@ func (d *Driver) start(m *machine) {
 	done := make(chan struct{})
 	m.stop = func() { cancel(); <-done }
 	log := d.o.Log.With("machine", m.Host)
-	dir, facts, token := m.dir, m.report().Properties, m.Token
+	dir := m.dir
+	facts := m.report().Properties
+	token := m.Token
 	go func() {
 		defer close(done)
 		for ctx.Err() == nil {
@@ -94,13 +96,16 @@ func (d *Driver) runAgent(ctx context.Context, dir, token string, facts map[stri
 
 // sensors returns the sensor values in which a simulated machine differs from the real one.
 func sensors(facts map[string]string) map[string]any {
-	ip, out := map[string]string{}, map[string]any{}
+	ip := map[string]string{}
+	out := map[string]any{}
 	for key, value := range facts {
 		if name, ok := strings.CutPrefix(key, "ip."); ok {
 			ip[name] = value
 		}
 	}
-	out["hostname"], out["ip"], out["macaddress"] = facts["hostname"], ip, map[string]string{}
+	out["hostname"] = facts["hostname"]
+	out["ip"] = ip
+	out["macaddress"] = map[string]string{}
 	return out
 }
 

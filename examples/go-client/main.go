@@ -29,7 +29,10 @@ func run(ctx context.Context, args []string, getenv func(string) string, out io.
 	if len(args) != 4 {
 		return errors.New("usage: go-client ORGANIZATION ENVIRONMENT KEY VALUE")
 	}
-	org, env, key, value := args[0], args[1], args[2], args[3]
+	org := args[0]
+	env := args[1]
+	key := args[2]
+	value := args[3]
 	password, err := os.ReadFile(getenv("MUSTER_PASSWORD_FILE"))
 	if err != nil {
 		return fmt.Errorf("read MUSTER_PASSWORD_FILE: %w", err)

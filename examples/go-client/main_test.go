@@ -22,7 +22,8 @@ func check(t *testing.T, err error) {
 // startSite starts a node and the agent of host web1, whose application writes the setting greeting to a file. It returns the path of
 // that file.
 func startSite(t *testing.T) (s *site.Site, file string) {
-	ctx, root := t.Context(), t.TempDir()
+	ctx := t.Context()
+	root := t.TempDir()
 	s, err := site.Start(ctx, site.Config{Bin: testenv.Programs(t), Dir: t.TempDir(), Nodes: 1})
 	check(t, err)
 	t.Cleanup(func() { check(t, s.Stop()) })

@@ -37,7 +37,8 @@ func (a *Application) Addresses(ref ResourceRef) []string {
 
 // validateReactions refuses the handlers and commands of a document that would never have an effect. The document may be a template.
 func (a *Application) validateReactions(c *checker) {
-	executed, anyExecuted := map[string]bool{}, false
+	executed := map[string]bool{}
+	anyExecuted := false
 	for i, h := range a.Handlers {
 		for j, do := range h.Do {
 			if do.Action == "update" && h.FollowsResources() {

@@ -93,7 +93,10 @@ func (a *Application) Resource(collection, name string) Resource {
 
 // ClearServerFields removes the fields that only the server sets (contract section 1.6), at all depths.
 func (a *Application) ClearServerFields() {
-	a.UUID, a.Version, a.Organization, a.Locked = "", 0, "", false
+	a.UUID = ""
+	a.Version = 0
+	a.Organization = ""
+	a.Locked = false
 	a.drop("uuid", "version", "organization", "locked", "canPull", "canPush", "publishedAs", "purchasedAs")
 	clearParts(a.Files, a.Parameters)
 }
@@ -155,7 +158,8 @@ func (a *Action) Target() (kind, name string, ok bool) {
 
 // Marks returns the delimiters of the file's interpolations, ${ and } by default.
 func (f *File) Marks() (start, end string) {
-	start, end = "${", "}"
+	start = "${"
+	end = "}"
 	d := f.Delimiter // of platforms, distributions and trees
 	if f.Template != nil && f.Template.Delimiter != nil {
 		d = f.Template.Delimiter

@@ -92,13 +92,16 @@ func (a AuditRecord) Encode(most int) []byte {
 	changes := a.Changes
 	a.Changes = nil
 	if len(ToJSON(a)) > most {
-		a.Object, a.Message, a.Fullname = cutText(a.Object, most/8), cutText(a.Message, most/8), cutText(a.Fullname, most/8)
+		a.Object = cutText(a.Object, most/8)
+		a.Message = cutText(a.Message, most/8)
+		a.Fullname = cutText(a.Fullname, most/8)
 	}
 	room := most - len(ToJSON(a)) - len(`"changes":[],"more":1000000,`)
 	for i, c := range changes {
 		size := len(ToJSON(c)) + len(",")
 		for size > room && len(c.Fields) > 0 {
-			c.Fields, c.Cut = c.Fields[:len(c.Fields)/2], true
+			c.Fields = c.Fields[:len(c.Fields)/2]
+			c.Cut = true
 			size = len(ToJSON(c)) + len(",")
 		}
 		if size > room {

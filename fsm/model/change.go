@@ -66,8 +66,15 @@ type Origin struct {
 // Planned returns the task as it was planned: without its number, which depends on its change, and without results.
 func (t *Task) Planned() Task {
 	out := *t
-	out.OrderNum, out.Status, out.Error, out.Output = 0, "", "", ""
-	out.Interrupted, out.Resolved, out.Changed, out.Reported, out.Undone = false, false, false, false, false
+	out.OrderNum = 0
+	out.Status = ""
+	out.Error = ""
+	out.Output = ""
+	out.Interrupted = false
+	out.Resolved = false
+	out.Changed = false
+	out.Reported = false
+	out.Undone = false
 	return out
 }
 

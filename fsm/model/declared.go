@@ -202,7 +202,8 @@ func untypedField(v preserver) string {
 
 // refuseFormat2 reports what only format 2 may state of a part.
 func (c *checker) refuseFormat2(p part) {
-	d, field := p.declaration(), ""
+	d := p.declaration()
+	field := ""
 	f, isFile := p.value.(*File)
 	switch {
 	case len(d.When) > 0:
@@ -240,7 +241,8 @@ func (a *Application) validateTemplate(c *checker) {
 		c.handling("application", a.Name, a.Handling)
 	}
 	a.validateParameters(c)
-	parts, addresses := a.parts(), map[string]bool{}
+	parts := a.parts()
+	addresses := map[string]bool{}
 	for _, p := range parts {
 		addresses[p.address(p.name())] = true
 		if collection.IsTemplate(p.name()) {

@@ -78,9 +78,12 @@ func (w *Webhook) Validate() error {
 
 // Normalize sets defaults.
 func (w *Webhook) Normalize() {
-	w.Method, w.Protocol = orElse(w.Method, "POST"), orElse(w.Protocol, "HTTPS")
+	w.Method = orElse(w.Method, "POST")
+	w.Protocol = orElse(w.Protocol, "HTTPS")
 	w.AuthenticationMethod = orElse(w.AuthenticationMethod, "NO_AUTH")
-	w.Headers, w.Parameters, w.Properties = list(w.Headers), list(w.Parameters), list(w.Properties)
+	w.Headers = list(w.Headers)
+	w.Parameters = list(w.Parameters)
+	w.Properties = list(w.Properties)
 }
 
 // WebhookRow is the row of a webhook.

@@ -19,7 +19,8 @@ func DefaultDrift() EffectiveDrift {
 // With returns the rule of a more specific level that states r.
 func (e EffectiveDrift) With(level string, r DriftRule) EffectiveDrift {
 	if r.Drift != "" && e.Drift != DriftReportOnly {
-		e.Drift, e.From = r.Drift, level
+		e.Drift = r.Drift
+		e.From = level
 	}
 	e.DriftAttempts = cmp.Or(r.DriftAttempts, e.DriftAttempts)
 	e.DriftWait = cmp.Or(r.DriftWait, e.DriftWait)

@@ -78,7 +78,8 @@ func (e *Entry) Ref() ResourceRef {
 
 // Apply implements Resource. Templates are not rendered yet.
 func (e *Entry) Apply() (string, map[string]any) {
-	want, verb := e.attributes(), "Apply "
+	want := e.attributes()
+	verb := "Apply "
 	if want["ensure"] == "absent" {
 		verb = "Remove "
 	}

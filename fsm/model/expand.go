@@ -52,7 +52,8 @@ func (a *ApplicationRow) Expand(evaluate Evaluator) (*ApplicationRow, error) {
 	if len(TemplatesIn(ToJSON(a.Document.Risky))) > 0 {
 		fields := part{value: &Service{Handling: a.Document.Handling}}.fields()
 		value, err := x.field(fields["risky"], reflect.TypeFor[Risky](), nil, false)
-		if doc.Risky = new(Risky); err == nil {
+		doc.Risky = new(Risky)
+		if err == nil {
 			err = doc.Risky.UnmarshalJSON(ToJSON(value))
 		}
 		if err != nil {
@@ -91,10 +92,14 @@ func (a *ApplicationRow) DecodeExpansion(data []byte) (*ApplicationRow, error) {
 		return nil, err
 	}
 	out := a.Unexpanded()
-	doc.Name, doc.Parameters, doc.DriftRule, doc.expanded = a.Document.Name, a.Document.Parameters, a.Document.DriftRule, true
+	doc.Name = a.Document.Name
+	doc.Parameters = a.Document.Parameters
+	doc.DriftRule = a.Document.DriftRule
+	doc.expanded = true
 	for i := range doc.Entries {
 		e := &doc.Entries[i]
-		if e.binding.Expanded = doc.Format == Format2; e.binding.Expanded && InstanceOf(e.Name) != e.Name {
+		e.binding.Expanded = doc.Format == Format2
+		if e.binding.Expanded && InstanceOf(e.Name) != e.Name {
 			e.binding.Each = "[]"
 		}
 	}
@@ -119,7 +124,8 @@ type expander struct {
 
 // part adds the instances of a part.
 func (x *expander) part(p part) error {
-	d, items := p.declaration(), []Item{{}}
+	d := p.declaration()
+	items := []Item{{}}
 	if address := p.address(p.name()); x.instances[address] == nil {
 		x.instances[address] = []string{}
 	}
@@ -129,10 +135,12 @@ func (x *expander) part(p part) error {
 			return fmt.Errorf("each: %w", err)
 		}
 	}
-	if x.items += len(items); x.items > maxItems {
+	x.items += len(items)
+	if x.items > maxItems {
 		return fmt.Errorf("each: the application would have more than %d items", maxItems)
 	}
-	fields, first := p.fields(), map[string]int{}
+	fields := p.fields()
+	first := map[string]int{}
 	for i, item := range items {
 		wanted, err := x.when(d.When, item.Value)
 		if other, twice := first[item.Key]; wanted && twice && hasInstances(p) {
@@ -183,7 +191,8 @@ func (x *expander) field(value any, t reflect.Type, item json.RawMessage, late b
 func (x *expander) withoutSecrets(item json.RawMessage, late bool) collection.Evaluator {
 	return func(template string) (json.RawMessage, error) {
 		value, err := x.evaluate(template, item)
-		if x.bytes += len(value); x.bytes > maxExpandedBytes {
+		x.bytes += len(value)
+		if x.bytes > maxExpandedBytes {
 			return nil, errExpansionTooLarge
 		}
 		if !late && bytes.Contains(value, []byte(MaskText)) && !strings.Contains(template, MaskText) {
@@ -224,7 +233,8 @@ func (x *expander) instance(p part, fields map[string]any, item Item, b Binding)
 		fields["name"] = InstanceName(p.name(), item.Key)
 	}
 	text := string(ToJSON(fields))
-	if x.bytes += len(text); x.bytes > maxExpandedBytes {
+	x.bytes += len(text)
+	if x.bytes > maxExpandedBytes {
 		return errExpansionTooLarge
 	}
 	if p.list != "handlers" && b.Secret == "" && x.seen[p.list+text] { // two lists may name one package
@@ -325,7 +335,8 @@ func (x *expander) resolveActions(h *Handler) error {
 		if !declared { // Validate reports it unless it is a rendered name
 			addresses = []string{do.Resource}
 		}
-		if x.items += len(addresses); x.items > maxItems {
+		x.items += len(addresses)
+		if x.items > maxItems {
 			return fmt.Errorf("do: the application would have more than %d items", maxItems)
 		}
 		for _, address := range addresses {
@@ -388,7 +399,8 @@ func keyOf(item json.RawMessage) string {
 // EvaluateJSON returns a JSON value with the values of its templates. Objects keep their order.
 func EvaluateJSON(value json.RawMessage, evaluate collection.Evaluator) (json.RawMessage, error) {
 	var out bytes.Buffer
-	dec, enc := jsontext.NewDecoder(bytes.NewReader(value)), jsontext.NewEncoder(&out)
+	dec := jsontext.NewDecoder(bytes.NewReader(value))
+	enc := jsontext.NewEncoder(&out)
 	for {
 		token, err := dec.ReadToken()
 		if errors.Is(err, io.EOF) {

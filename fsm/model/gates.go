@@ -103,7 +103,8 @@ const minutesInDay = 24 * 60
 func parseWindow(text string) (window, error) {
 	w, clock, ok := parseWeekly(text, time.UTC)
 	from, to, _ := strings.Cut(clock, "-")
-	w.from, w.to = parseClock(from), parseClock(to)
+	w.from = parseClock(from)
+	w.to = parseClock(to)
 	if !ok || w.from < 0 || w.from == minutesInDay || w.to < 0 || w.from == w.to {
 		return w, Errorf(Invalid, "gates: a window is %.100q: give days, times and a time zone, like \"sat 02:00-06:00 Europe/Brussels\" or \"mon-fri 22:00-02:00\"", text)
 	}
@@ -122,7 +123,8 @@ func parseWeekly(text string, zone *time.Location) (w window, clock string, ok b
 	if len(text) > 100 || len(words) < 2 || len(words) > 3 {
 		return w, "", false
 	}
-	if w.zone = zone; len(words) == 3 {
+	w.zone = zone
+	if len(words) == 3 {
 		var err error
 		if w.zone, err = time.LoadLocation(words[2]); err != nil || words[2] == "" || strings.HasPrefix(strings.ToLower(words[2]), "local") { // nodes differ in that
 			return w, "", false
@@ -134,7 +136,8 @@ func parseWeekly(text string, zone *time.Location) (w window, clock string, ok b
 		if !isRange {
 			last = first
 		}
-		day, end := slices.Index(names, first), slices.Index(names, last)
+		day := slices.Index(names, first)
+		end := slices.Index(names, last)
 		if day < 0 || end < 0 {
 			return w, "", false
 		}
@@ -161,7 +164,8 @@ func parseClock(text string) int {
 func (w window) opens(now time.Time) time.Time {
 	year, month, today := now.In(w.zone).Date()
 	for day := today - 1; ; day++ {
-		from, to := w.reached(year, month, day, w.from), w.reached(year, month, day, w.to)
+		from := w.reached(year, month, day, w.from)
+		to := w.reached(year, month, day, w.to)
 		// The start of summer time can leave nothing of a window.
 		if !w.days[time.Date(year, month, day, 0, 0, 0, 0, time.UTC).Weekday()] || !now.Before(to) || !from.Before(to) {
 			continue
@@ -196,8 +200,11 @@ func ParseAt(text string, now time.Time, zone *time.Location) (time.Time, error)
 		}
 	}
 	if w, clock, ok := parseWeekly(text, zone); ok && parseClock(clock) >= 0 {
-		w.from, w.to = parseClock(clock), parseClock(clock)+2*60 // longer than the hour that summer time skips
-		at, err = now, nil
+		// longer than the hour that summer time skips
+		w.from = parseClock(clock)
+		w.to = parseClock(clock) + 2*60
+		at = now
+		err = nil
 		for from := now; !at.After(now); from = from.Add(time.Minute) {
 			if next := w.opens(from); next.After(from) {
 				at = next

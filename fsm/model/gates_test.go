@@ -35,7 +35,9 @@ func TestWindowsOpenInTheirTimeZone(t *testing.T) {
 		{"03:00-04:00", "2026-01-31 04:00", "2026-02-01 03:00"},
 	} {
 		g := Gates{Windows: []string{c.window}}
-		if err, got := g.Validate(), g.Opens(utc(t, c.now)); err != nil || !got.Equal(utc(t, c.opens)) {
+		err := g.Validate()
+		got := g.Opens(utc(t, c.now))
+		if err != nil || !got.Equal(utc(t, c.opens)) {
 			t.Errorf("%s at %s: opens at %s (%v), want %s", c.window, c.now, got, err, c.opens)
 		}
 	}
@@ -48,7 +50,9 @@ func TestWindowsOpenInTheirTimeZone(t *testing.T) {
 
 func TestAtIsTheNextSuchTimeWithinAWeek(t *testing.T) {
 	t.Parallel()
-	now, zone := utc(t, "2026-01-31 02:30"), time.FixedZone("", -3600) // a Saturday
+	// A Saturday.
+	now := utc(t, "2026-01-31 02:30")
+	zone := time.FixedZone("", -3600)
 	for text, want := range map[string]string{
 		"sat 02:00": "2026-01-31 03:00", "sat 02:00 UTC": "2026-02-07 02:00", "01:30": "2026-02-01 02:30", "2026-02-01 10:00": "2026-02-01 11:00",
 		"2026-02-01T10:00:00Z": "2026-02-01 10:00", "2026-01-30T10:00:00Z": "", "2026-02-08T10:00:00Z": "", "soon": "", "": "",
@@ -72,7 +76,8 @@ func TestDateInASkippedHourIsNotEarly(t *testing.T) {
 
 func TestGatesWeaken(t *testing.T) {
 	t.Parallel()
-	a, b := "sat 02:00-06:00", "sun 02:00-06:00"
+	a := "sat 02:00-06:00"
+	b := "sun 02:00-06:00"
 	for _, c := range []struct{ strict, weak Gates }{
 		{Gates{ApprovalAbove: new(0)}, Gates{}},
 		{Gates{ApprovalAbove: new(1)}, Gates{ApprovalAbove: new(2)}},
@@ -96,7 +101,8 @@ func FuzzWindow(f *testing.F) {
 		f.Add(seed, uint32(1774745000))
 	}
 	f.Fuzz(func(t *testing.T, text string, seconds uint32) {
-		now, g := time.Unix(int64(seconds), 0), Gates{Windows: []string{text}}
+		now := time.Unix(int64(seconds), 0)
+		g := Gates{Windows: []string{text}}
 		if at := g.Opens(now); g.Validate() == nil && (at.Before(now) || at.Sub(now) > 15*24*time.Hour || !g.Opens(at).Equal(at)) {
 			t.Errorf("at %s it opens at %s", now, at)
 		}

@@ -77,6 +77,7 @@ func (s *HostSessionRow) Parent() (table, key string) { return "organization", s
 // End marks the session as ended, unless it has ended before.
 func (s *HostSessionRow) End(now time.Time, reason string) {
 	if s.Ended.IsZero() {
-		s.Ended, s.Reason = now, reason
+		s.Ended = now
+		s.Reason = reason
 	}
 }

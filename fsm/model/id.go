@@ -88,7 +88,8 @@ func ParseTime(field, s string) (time.Time, error) {
 		if err != nil {
 			continue
 		}
-		if t = t.UTC(); t.Year() < 1970 || t.Year() > 9999 {
+		t = t.UTC()
+		if t.Year() < 1970 || t.Year() > 9999 {
 			return time.Time{}, Errorf(Invalid, "%s is %q: give a time between 1970 and 9999", field, s)
 		}
 		return t, nil

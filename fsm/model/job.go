@@ -91,8 +91,14 @@ func (j Job) MarshalJSON() ([]byte, error) {
 
 // Normalize sets defaults, and removes the fields that only the server sets.
 func (j *Job) Normalize() {
-	j.UUID, j.Version, j.Organization, j.Next, j.LastRun, j.LastError = "", 0, "", "", "", ""
-	j.LastRollout, j.LastResult = "", ""
+	j.UUID = ""
+	j.Version = 0
+	j.Organization = ""
+	j.Next = ""
+	j.LastRun = ""
+	j.LastError = ""
+	j.LastRollout = ""
+	j.LastResult = ""
 	if len(j.Enabled) == 0 || string(j.Enabled) == "null" {
 		j.Enabled = json.RawMessage("true")
 	}
@@ -210,7 +216,8 @@ func ParseJobInput(input string) (JobTarget, error) {
 	into := []*string{&t.Organization, &t.Environment, &t.Host, &t.Application, &t.Handler}
 	ok := len(parts) == 6 || len(parts) == 10
 	if len(parts) == 4 {
-		words[1], into[1] = parts[2], map[string]*string{"orchestrations": &t.Orchestration, "pipelines": &t.Pipeline}[parts[2]]
+		words[1] = parts[2]
+		into[1] = map[string]*string{"orchestrations": &t.Orchestration, "pipelines": &t.Pipeline}[parts[2]]
 		ok = into[1] != nil
 	}
 	for i := 0; ok && i < len(parts); i += 2 {

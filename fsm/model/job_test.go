@@ -127,7 +127,11 @@ func TestEmptiedFieldsOfAJobAreEmptiedByItsUpdate(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	edited.Query, edited.Arguments, edited.Batch, edited.MaxFailures, edited.Canary = "", nil, "", 0, ""
+	edited.Query = ""
+	edited.Arguments = nil
+	edited.Batch = ""
+	edited.MaxFailures = 0
+	edited.Canary = ""
 	got, err := model.Merge(old, model.ToJSON(edited))
 	if err != nil || got.Query != "" || len(got.Arguments) > 0 || got.Waves() != (model.Waves{}) {
 		t.Errorf("after the update: %s, %v", model.ToJSON(got), err)

@@ -43,7 +43,8 @@ func SyntaxError(data []byte, err error) error {
 		return Errorf(Invalid, "the document is not JSON: it is truncated")
 	}
 	before := data[:min(syntax.ByteOffset, int64(len(data)))]
-	line, column := bytes.Count(before, []byte("\n"))+1, len(before)-bytes.LastIndexByte(before, '\n')
+	line := bytes.Count(before, []byte("\n")) + 1
+	column := len(before) - bytes.LastIndexByte(before, '\n')
 	if errors.Is(err, jsontext.ErrDuplicateName) {
 		return Errorf(Invalid, "%s has the key %q twice (line %d, column %d): keep one",
 			JSONPlace(syntax.JSONPointer.Parent()), syntax.JSONPointer.LastToken(), line, column)

@@ -81,7 +81,8 @@ func (o *Orchestration) Validate() error {
 		c.fail(`query: give a selector of at most %d bytes; "*" selects all hosts`, maxRunQuery)
 	}
 	c.orderedGroups(o.Hostgroups)
-	if c.check(o.Waves.Validate()); o.Waves.Canary != "" {
+	c.check(o.Waves.Validate())
+	if o.Waves.Canary != "" {
 		c.fail("waves: an orchestration has no canary: put that host first in its host group, or name it when you start a run")
 	}
 	if len(o.Operations) > maxOperations || len(ToJSON(o.Operations)) > maxOperationsBytes {
@@ -178,7 +179,8 @@ func Interpolate(argv []string, value func(name string) (string, bool)) (out []s
 	if !slices.ContainsFunc(argv, func(arg string) bool { return strings.Contains(arg, "${_host") }) {
 		return argv, nil
 	}
-	placeholder, word := regexp.MustCompile(`\$\{_host[^}]*\}?`), regexp.MustCompile(`^\w[\w.:@+/-]*$`)
+	placeholder := regexp.MustCompile(`\$\{_host[^}]*\}?`)
+	word := regexp.MustCompile(`^\w[\w.:@+/-]*$`)
 	for _, arg := range argv {
 		out = append(out, placeholder.ReplaceAllStringFunc(arg, func(found string) string {
 			name, closed := strings.CutSuffix(strings.TrimPrefix(found, "${_host."), "}")

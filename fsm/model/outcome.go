@@ -75,21 +75,31 @@ func (c *Change) ApplyResults() {
 		t := &c.Tasks[i]
 		switch c.Outcomes[i] {
 		case taskOK, taskChanged:
-			t.Status, t.Changed = TaskOK, c.Outcomes[i] == taskChanged
+			t.Status = TaskOK
+			t.Changed = c.Outcomes[i] == taskChanged
 		case taskError:
-			t.Status, t.Error = TaskError, FailedText
+			t.Status = TaskError
+			t.Error = FailedText
 		case taskInterrupted:
-			t.Status, t.Interrupted, t.Error = TaskError, true, InterruptedText
+			t.Status = TaskError
+			t.Interrupted = true
+			t.Error = InterruptedText
 		case taskUndone:
-			t.Status, t.Undone, t.Error = TaskError, true, UndoneText
+			t.Status = TaskError
+			t.Undone = true
+			t.Error = UndoneText
 		case taskSkipped:
-			t.Status, t.Error = TaskError, SkippedText
+			t.Status = TaskError
+			t.Error = SkippedText
 		}
 	}
 	for _, r := range c.Results {
 		for i := r.From; i < min(r.From+max(r.Count, 1), len(c.Tasks)); i++ {
 			t := &c.Tasks[i]
-			if t.Output, t.Resolved, t.Reported = r.Output, r.Resolved, r.Reported; r.Error != "" {
+			t.Output = r.Output
+			t.Resolved = r.Resolved
+			t.Reported = r.Reported
+			if r.Error != "" {
 				t.Error = r.Error
 			}
 		}

@@ -112,7 +112,8 @@ func (f *Footprint) Overlap(other *Footprint) string {
 	for _, w := range other.writes {
 		real := f.follow(other.follow(w.path))
 		for _, h := range f.holders {
-			if left--; left < 0 {
+			left--
+			if left < 0 {
 				return ""
 			}
 			member, inside := strings.CutPrefix(real, h.real)

@@ -20,12 +20,15 @@ func (p *Package) Ref() ResourceRef {
 
 // Apply implements Resource.
 func (p *Package) Apply() (string, map[string]any) {
-	title, want := "Install package "+p.Name, present(nil)
+	title := "Install package " + p.Name
+	want := present(nil)
 	if p.Absent() {
-		title, want["ensure"] = "Remove package "+p.Name, p.Ensure
+		title = "Remove package " + p.Name
+		want["ensure"] = p.Ensure
 	}
 	if p.Latest() {
-		title, want["ensure"] = "Install or upgrade package "+p.Name, p.Ensure
+		title = "Install or upgrade package " + p.Name
+		want["ensure"] = p.Ensure
 	}
 	if p.Recommends != nil && !p.Absent() { // a template may decide on ensure
 		want["recommends"] = *p.Recommends

@@ -36,8 +36,11 @@ func (p Platform) MarshalJSON() ([]byte, error) {
 
 // ClearServerFields removes the fields that only the server sets (contract section 1.6).
 func (p *Platform) ClearServerFields() {
-	p.UUID, p.Version, p.Organization = "", 0, ""
-	p.Driver.Name, p.Driver.Description = "", ""
+	p.UUID = ""
+	p.Version = 0
+	p.Organization = ""
+	p.Driver.Name = ""
+	p.Driver.Description = ""
 	p.drop("uuid", "version", "organization")
 	clearParts(p.Files, p.Parameters)
 }
@@ -106,7 +109,10 @@ func (d Distribution) MarshalJSON() ([]byte, error) {
 
 // ClearServerFields removes the fields that only the server sets (contract section 1.6).
 func (d *Distribution) ClearServerFields() {
-	d.UUID, d.Version, d.Organization, d.Locked = "", 0, "", false
+	d.UUID = ""
+	d.Version = 0
+	d.Organization = ""
+	d.Locked = false
 	d.drop("uuid", "version", "organization", "locked", "canPull", "canPush", "publishedAs", "purchasedAs")
 	clearParts(d.Files, d.Parameters)
 }

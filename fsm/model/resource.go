@@ -138,7 +138,8 @@ func (s *Service) Apply() (string, map[string]any) {
 	if runs == nil {
 		return "Keep service " + s.Name + " as it is", map[string]any{}
 	}
-	verb, want := "Stop", map[string]any{"running": *runs}
+	verb := "Stop"
+	want := map[string]any{"running": *runs}
 	if s.Enabled != nil {
 		want["enabled"] = *s.Enabled
 	}

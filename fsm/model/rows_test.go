@@ -151,7 +151,8 @@ func fill(v reflect.Value, depth int) {
 		}
 		fill(v.Index(0), depth+1)
 	case reflect.Map:
-		key, value := reflect.New(v.Type().Key()).Elem(), reflect.New(v.Type().Elem()).Elem()
+		key := reflect.New(v.Type().Key()).Elem()
+		value := reflect.New(v.Type().Elem()).Elem()
 		fill(key, depth+1)
 		fill(value, depth+1)
 		v.Set(reflect.MakeMap(v.Type()))
@@ -170,7 +171,8 @@ func fill(v reflect.Value, depth int) {
 // Rows of two organizations with the same names share no key, and no range except those of the whole cluster.
 func TestRangesKeepTenantsApart(t *testing.T) {
 	whole := []string{model.AllAgents, model.AllUsers, model.OpenChanges, model.OpenOrders, model.InvitationsFor("same")}
-	a, b := rows("O1", "E1", "H1", "I1", "same"), rows("O2", "E2", "H2", "I2", "same")
+	a := rows("O1", "E1", "H1", "I1", "same")
+	b := rows("O2", "E2", "H2", "I2", "same")
 	for i := range a {
 		if a[i].Key() == b[i].Key() {
 			t.Errorf("%T: both have the key %s", a[i], a[i].Key())
@@ -268,7 +270,8 @@ func TestResourceTypes(t *testing.T) {
 }
 
 func TestSecretsAreHashed(t *testing.T) {
-	a, b := model.HashSecret("one"), model.HashSecret("two")
+	a := model.HashSecret("one")
+	b := model.HashSecret("two")
 	if a == b || strings.Contains(a, "one") || a != model.HashSecret("one") {
 		t.Errorf("hashes %s %s", a, b)
 	}

@@ -193,7 +193,8 @@ func (s *Secrecy) Unmask(value, old json.RawMessage) (json.RawMessage, bool, err
 			if err != nil {
 				return nil, false, err
 			}
-			fields[name], any = was, any || one
+			fields[name] = was
+			any = any || one
 		}
 		if !any {
 			return value, false, nil
@@ -209,7 +210,8 @@ func (s *Secrecy) Unmask(value, old json.RawMessage) (json.RawMessage, bool, err
 
 func (s *Secrecy) unmaskList(value json.RawMessage, list []json.RawMessage, old json.RawMessage) (json.RawMessage, bool, error) {
 	had, _ := listIn(old)
-	used, from := make([]bool, len(had)), make([]int, len(list))
+	used := make([]bool, len(had))
+	from := make([]int, len(list))
 	for i, v := range list { // elements that were not edited
 		from[i] = slices.IndexFunc(had, func(o json.RawMessage) bool { return bytes.Equal(s.item().Mask(o), s.item().Mask(v)) })
 		if from[i] >= 0 {
@@ -231,7 +233,8 @@ func (s *Secrecy) unmaskList(value json.RawMessage, list []json.RawMessage, old 
 		if err != nil {
 			return nil, false, err
 		}
-		list[i], any = is, any || one
+		list[i] = is
+		any = any || one
 	}
 	if !any {
 		return value, false, nil

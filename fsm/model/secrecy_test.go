@@ -54,7 +54,8 @@ func FuzzSecrecy(f *testing.F) {
 		if !json.Valid([]byte(value)) {
 			return
 		}
-		s, v := model.ParseSecrecy(json.RawMessage(schema)), json.RawMessage(value)
+		s := model.ParseSecrecy(json.RawMessage(schema))
+		v := json.RawMessage(value)
 		masked := s.Mask(v)
 		if texts := s.Texts(masked); slices.ContainsFunc(texts, func(text string) bool { return text != model.MaskText }) {
 			t.Errorf("schema %s, value %s: %s shows %q", schema, value, masked, texts)

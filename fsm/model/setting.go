@@ -101,7 +101,8 @@ func ParseLink(link string) (LinkTarget, error) {
 	var t LinkTarget
 	take := func(word string, into *string) {
 		if len(parts) > 2 && parts[0] == word && parts[1] != "" {
-			*into, parts = parts[1], parts[2:]
+			*into = parts[1]
+			parts = parts[2:]
 		}
 	}
 	take("organizations", &t.Organization)
@@ -119,7 +120,8 @@ func ParseLink(link string) (LinkTarget, error) {
 	if t.Host != "" {
 		take("applications", &t.Application)
 		if len(parts) == 3 && t.Application == "" && (parts[0] == LinkPlatform || parts[0] == LinkDistribution) {
-			t.Context, parts = parts[0], parts[1:]
+			t.Context = parts[0]
+			parts = parts[1:]
 		}
 	}
 	if len(parts) != 2 || parts[0] != "settings" || parts[1] == "" {

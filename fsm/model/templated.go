@@ -72,11 +72,13 @@ func (a *ApplicationRow) Check() error { return a.Document.Validate() }
 // clearParts removes the fields of files and parameters that only the server sets.
 func clearParts(files []File, parameters []Parameter) {
 	for i := range files {
-		files[i].UUID, files[i].Version = "", 0
+		files[i].UUID = ""
+		files[i].Version = 0
 		files[i].drop("uuid", "version")
 	}
 	for i := range parameters {
-		parameters[i].UUID, parameters[i].Version = "", 0
+		parameters[i].UUID = ""
+		parameters[i].Version = 0
 		parameters[i].drop("uuid")
 	}
 }

@@ -53,7 +53,8 @@ func (a *ApplicationRow) ExpandTree(t *Tree, entries []TreeEntry) {
 	t.directories = []Directory{{Name: t.Name, Path: top, Owner: t.Owner, Group: t.Group, Mode: t.DirectoryMode, Handling: t.Handling}}
 	t.files = make([]File, 0, len(entries))
 	for _, e := range entries {
-		name, where := t.Name+"/"+e.Path, top+"/"+e.Path
+		name := t.Name + "/" + e.Path
+		where := top + "/" + e.Path
 		if e.IsDir() {
 			t.directories = append(t.directories, Directory{
 				Name: name, Path: where, Owner: t.Owner, Group: t.Group, Mode: cmp.Or(t.DirectoryMode, octal(e.Mode)), Handling: t.Handling,

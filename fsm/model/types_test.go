@@ -32,11 +32,12 @@ func TestTypeFieldsExistInDocument(t *testing.T) {
 		doc := reflect.TypeOf(typ.New()).Elem()
 		for _, name := range fields {
 			name, _, _ = strings.Cut(name, ".")
-			if _, ok := doc.FieldByNameFunc(func(field string) bool {
+			_, ok := doc.FieldByNameFunc(func(field string) bool {
 				f, _ := doc.FieldByName(field)
 				tag, _, _ := strings.Cut(f.Tag.Get("json"), ",")
 				return tag == name
-			}); !ok {
+			})
+			if !ok {
 				t.Errorf("%s: its document has no field %q", typ.Name, name)
 			}
 		}

@@ -66,7 +66,8 @@ func (w *unusedFinder) object(t reflect.Type) error {
 	if w.fields[t] == nil {
 		w.fields[t] = fieldsOf(nil, reflect.New(t).Elem())
 	}
-	known, sources := w.fields[t], 0
+	known := w.fields[t]
+	sources := 0
 	_, err := w.dec.ReadToken()
 	for err == nil && w.dec.PeekKind() != '}' {
 		var token jsontext.Token

@@ -7,7 +7,9 @@ import (
 )
 
 func TestUnusedPartsOfADocumentAreNamed(t *testing.T) {
-	host, app, setting := reflect.TypeFor[Host](), reflect.TypeFor[Application](), reflect.TypeFor[Setting]()
+	host := reflect.TypeFor[Host]()
+	app := reflect.TypeFor[Application]()
+	setting := reflect.TypeFor[Setting]()
 	for _, c := range []struct {
 		typ       reflect.Type
 		doc, want string

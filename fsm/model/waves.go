@@ -109,8 +109,10 @@ func (w Waves) Stricter(other Waves, hosts int) Waves {
 	if other.Size(hosts) < w.Size(hosts) {
 		w.Batch = other.Batch
 	}
-	w.MaxFailures, w.Canary = min(w.MaxFailures, other.MaxFailures), cmp.Or(w.Canary, other.Canary)
-	if w.Check = cmp.Or(w.Check, other.Check); other.SoakTime() > w.SoakTime() {
+	w.MaxFailures = min(w.MaxFailures, other.MaxFailures)
+	w.Canary = cmp.Or(w.Canary, other.Canary)
+	w.Check = cmp.Or(w.Check, other.Check)
+	if other.SoakTime() > w.SoakTime() {
 		w.Soak = other.Soak
 	}
 	return w

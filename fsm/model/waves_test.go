@@ -8,7 +8,8 @@ func FuzzWaves(f *testing.F) {
 		f.Add(batch, uint16(7))
 	}
 	f.Fuzz(func(t *testing.T, batch string, more uint16) {
-		w, hosts := Waves{Batch: batch}, int(more)+1
+		w := Waves{Batch: batch}
+		hosts := int(more) + 1
 		if size := w.Size(hosts); w.Validate() == nil && (size < 1 || size > hosts) {
 			t.Errorf("a batch of %q has %d of %d hosts", batch, size, hosts)
 		}

@@ -32,7 +32,9 @@ func decryptedBackup(file []byte, keys ...*seal.Key) ([]byte, error) {
 }
 
 func TestBackupOpensOnlyWholeAndWithItsKey(t *testing.T) {
-	old, newer, clear := seal.NewKey(), seal.NewKey(), bytes.Repeat([]byte("a snapshot "), 20_000)
+	old := seal.NewKey()
+	newer := seal.NewKey()
+	clear := bytes.Repeat([]byte("a snapshot "), 20_000)
 	file := encryptedBackup(t, old, clear)
 	if got, err := decryptedBackup(file, newer, old); err != nil || !bytes.Equal(got, clear) || bytes.Contains(file, []byte("a snapshot")) {
 		t.Errorf("%d bytes, %v", len(got), err)

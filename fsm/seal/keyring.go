@@ -89,14 +89,16 @@ func (r *Keyring) Text() []byte {
 func ParseKeyring(text []byte) (*Keyring, error) {
 	r := &Keyring{}
 	for n, line := range strings.Split(string(text), "\n") {
-		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {
+		line = strings.TrimSpace(line)
+		if line == "" || line[0] == '#' {
 			continue
 		}
 		k, err := ParseKey(line)
 		if err != nil {
 			return nil, fmt.Errorf("line %d: %w", n+1, err)
 		}
-		if r.Add(k); len(r.keys) > maxKeys {
+		r.Add(k)
+		if len(r.keys) > maxKeys {
 			return nil, fmt.Errorf("%w: over %d keys", ErrForm, maxKeys)
 		}
 	}

@@ -13,7 +13,8 @@ import (
 )
 
 func TestValueOpensAtItsPlaceOnly(t *testing.T) {
-	key, at := seal.NewDataKey("acme"), seal.Place{Table: "setting", Key: "host/password"}
+	key := seal.NewDataKey("acme")
+	at := seal.Place{Table: "setting", Key: "host/password"}
 	value := key.Seal([]byte(`{"value":"tr0ub4dor"}`), at)
 	if !seal.Sealed(value) || bytes.Contains(value, []byte("tr0ub4dor")) {
 		t.Fatalf("the value is not sealed: %q", value)
@@ -51,7 +52,8 @@ func TestValueOpensAtItsPlaceOnly(t *testing.T) {
 }
 
 func TestDataKeyOpensForItsDomainOnly(t *testing.T) {
-	ring, k := &seal.Keyring{}, seal.NewKey()
+	ring := &seal.Keyring{}
+	k := seal.NewKey()
 	if !ring.Add(k) || ring.Add(k) {
 		t.Fatal("a key is new once")
 	}
@@ -119,7 +121,8 @@ func TestKeyFile(t *testing.T) {
 }
 
 func TestKeysAreNotShown(t *testing.T) {
-	k, d := seal.NewKey(), seal.NewDataKey("acme")
+	k := seal.NewKey()
+	d := seal.NewDataKey("acme")
 	ring := &seal.Keyring{}
 	ring.Add(k)
 	secret := strings.TrimPrefix(k.Text(), "muster-key-1."+k.ID()+".")
@@ -165,7 +168,8 @@ func FuzzParseKeyring(f *testing.F) {
 }
 
 func FuzzParseHead(f *testing.F) {
-	key, at := seal.NewDataKey("acme"), seal.Place{Table: "t", Key: "k"}
+	key := seal.NewDataKey("acme")
+	at := seal.Place{Table: "t", Key: "k"}
 	f.Add(key.Seal([]byte("x"), at))
 	f.Add([]byte{0xA5, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0xff, 0xff})
 	f.Fuzz(func(t *testing.T, value []byte) {
@@ -187,7 +191,9 @@ func FuzzParseHead(f *testing.F) {
 }
 
 func BenchmarkSealAndOpen(b *testing.B) {
-	key, at, text := seal.NewDataKey("acme"), seal.Place{Table: "setting", Key: "o/k"}, bytes.Repeat([]byte("x"), 1024)
+	key := seal.NewDataKey("acme")
+	at := seal.Place{Table: "setting", Key: "o/k"}
+	text := bytes.Repeat([]byte("x"), 1024)
 	for b.Loop() {
 		if _, err := key.Open(key.Seal(text, at), at); err != nil {
 			b.Fatal(err)

@@ -110,7 +110,8 @@ func bech32(prefix string, data []byte) string {
 	for _, c := range []byte(prefix) {
 		values = append(values, c&31)
 	}
-	start, padded := len(values), append(bytes.Clone(data), 0)
+	start := len(values)
+	padded := append(bytes.Clone(data), 0)
 	for bit := 0; bit < 8*len(data); bit += 5 {
 		values = append(values, byte(binary.BigEndian.Uint16(padded[bit/8:])>>(11-bit%8)&31))
 	}

@@ -22,7 +22,8 @@ func sealedSetting(t testing.TB, secret string, generation uint64) string {
 }
 
 func TestSealedSettingOpensOnlyWithItsKeyAtItsPath(t *testing.T) {
-	secrets, text := [][]byte{[]byte("new"), []byte("old")}, sealedSetting(t, "old", 3)
+	secrets := [][]byte{[]byte("new"), []byte("old")}
+	text := sealedSetting(t, "old", 3)
 	if got, err := OpenSetting(secrets, sealedPath, text[:80]+"\n "+text[80:]); got != "hunter2" || err != nil {
 		t.Errorf("%q, %v", got, err)
 	}

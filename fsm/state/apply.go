@@ -73,7 +73,8 @@ func (b *Batch) Commit(c *Commit) (Result, error) {
 		return res, nil
 	}
 	if key, ok := b.conflict(c); ok {
-		res.Outcome, res.ConflictKey = Conflict, key
+		res.Outcome = Conflict
+		res.ConflictKey = key
 		return res, nil
 	}
 	old := make([]*record, len(c.Writes))
@@ -91,7 +92,8 @@ func (b *Batch) Commit(c *Commit) (Result, error) {
 		res.Outcome = Malformed
 		return res, err
 	}
-	res.Outcome, res.Pos = Applied, b.pos
+	res.Outcome = Applied
+	res.Pos = b.pos
 	for i := range c.Writes {
 		b.write(&c.Writes[i], old[i])
 	}
@@ -217,9 +219,12 @@ func (b *Batch) write(w *Write, old *record) {
 	if !w.Delete {
 		rec = &record{value: w.Value, version: Version{Index: b.next.index, Pos: b.pos}}
 		if old != nil {
-			rec.table, rec.key, rec.ranges = old.table, old.key, old.ranges
+			rec.table = old.table
+			rec.key = old.key
+			rec.ranges = old.ranges
 		} else {
-			rec.table, rec.key = intern(w.Table), strings.Clone(w.Key)
+			rec.table = intern(w.Table)
+			rec.key = strings.Clone(w.Key)
 		}
 		if !slices.Equal(rec.ranges, w.Ranges) {
 			rec.ranges = cloneStrings(w.Ranges)
@@ -271,7 +276,8 @@ func (b *Batch) Publish() {
 	b.endEntry()
 	b.st.usage.add(b.growth)
 	next := b.next
-	next.rows, next.members = b.trees.rows.CommitOnly(), b.trees.members.CommitOnly()
+	next.rows = b.trees.rows.CommitOnly()
+	next.members = b.trees.members.CommitOnly()
 	b.st.publish(&next)
 	wait := b.st.startFlush()
 	b.st.historyMu.Unlock()

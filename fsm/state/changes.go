@@ -76,7 +76,8 @@ func (v *View) DifferenceFrom(p Position) *Difference {
 func (d *Difference) withHistory(f func(*history)) {
 	d.st.historyMu.RLock()
 	defer d.st.historyMu.RUnlock()
-	if d.unknown = d.unknown || d.st.pub.Load().restores != d.restores || d.since < d.st.history.floor(); !d.unknown {
+	d.unknown = d.unknown || d.st.pub.Load().restores != d.restores || d.since < d.st.history.floor()
+	if !d.unknown {
 		f(d.st.history)
 	}
 }
@@ -91,7 +92,8 @@ func (h *history) after(index uint64) []*generation {
 }
 
 func (d *Difference) collect(h *history) {
-	d.keys, d.filter = map[changeKey]struct{}{}, new([1 << 14]bool)
+	d.keys = map[changeKey]struct{}{}
+	d.filter = new([1 << 14]bool)
 	for _, g := range h.after(d.since) {
 		d.st.noteRead(changesRead, len(g.changes))
 		for key, index := range g.changes {
@@ -110,7 +112,8 @@ const changesRead = "_changes"
 func (d *Difference) Affects(deps Dependencies) (affected bool) {
 	if d.keys == nil && !d.unknown {
 		d.withHistory(func(h *history) {
-			if d.lookups -= len(deps); d.lookups < 0 {
+			d.lookups -= len(deps)
+			if d.lookups < 0 {
 				d.collect(h)
 				return
 			}

@@ -78,7 +78,8 @@ func (c *Checkpoint) Save(dir string) error {
 func (c *Checkpoint) save(dir string) error {
 	all := c.sn.st.databases
 	err := c.linkFiles(dir)
-	if c.release(); err != nil {
+	c.release()
+	if err != nil {
 		return err
 	}
 	var writes uint64
@@ -169,7 +170,8 @@ func (s *Store) Load(dir string) error {
 }
 
 func (s *Store) load(dir string) error {
-	b, writes := s.newBuilder(), uint64(0)
+	b := s.newBuilder()
+	writes := uint64(0)
 	l := &loader{maxSchema: s.maxSchema, row: func(rec *record) error { b.insert(rec); return nil }}
 	files, err := readCheckpoint(l, dir, func(tag byte, payload []byte, _ []checkpointFile) (err error) {
 		d := decoder{}
@@ -187,7 +189,8 @@ func (s *Store) load(dir string) error {
 			}
 		case tagBuffer:
 			d.s = string(payload)
-			b.next.buffered, writes = d.varint(), d.uvarint()
+			b.next.buffered = d.varint()
+			writes = d.uvarint()
 		case tagDeletedRow:
 			b.rows.Insert(bytes.Clone(payload), nil)
 		case tagLeftRange:
@@ -231,7 +234,8 @@ func readCheckpoint(l *loader, dir string, f func(tag byte, payload []byte, file
 func WriteCheckpoint(w io.Writer, engine Engine, dir string) error {
 	all := &databases{engine: engine, log: slog.New(slog.DiscardHandler)}
 	err := writeRecords(w, snapMagic, func(out *recordWriter) error { return (&exporter{all: all, dir: dir, out: out}).run() })
-	if err = errors.Join(err, all.close()); all.failed() != nil {
+	err = errors.Join(err, all.close())
+	if all.failed() != nil {
 		return fmt.Errorf("%w the checkpoint %s: %w", ErrDecode, dir, all.failed())
 	}
 	if err != nil {

@@ -109,7 +109,8 @@ func (ds *databases) openFiles(dir string, files []checkpointFile) (*diskView, e
 	}
 	return ds.create(func(own string) error {
 		for _, f := range files {
-			from, to := filepath.Join(dir, f.name), filepath.Join(own, f.name)
+			from := filepath.Join(dir, f.name)
+			to := filepath.Join(own, f.name)
 			if f.data && os.Link(from, to) == nil {
 				continue
 			}
@@ -147,8 +148,10 @@ type syncingWriter struct {
 // Write implements io.Writer.
 func (w *syncingWriter) Write(p []byte) (int, error) {
 	n, err := w.f.Write(p)
-	if w.pending += n; err == nil && w.pending >= syncEvery {
-		w.pending, err = 0, w.f.Sync()
+	w.pending += n
+	if err == nil && w.pending >= syncEvery {
+		w.pending = 0
+		err = w.f.Sync()
 	}
 	return n, err
 }

@@ -98,9 +98,13 @@ func (c *Commit) Encode(buf []byte) []byte {
 // is reported as a *SchemaError.
 func DecodeCommit(data []byte) (*Commit, error) {
 	d := decoder{s: string(data)}
-	format, c := d.byte(), &Commit{}
+	format := d.byte()
+	c := &Commit{}
 	copy(c.ID[:], d.bytes(len(c.ID)))
-	c.Base, c.Epoch, c.Term, c.Schema = d.uvarint(), d.uvarint(), d.uvarint(), d.uint32()
+	c.Base = d.uvarint()
+	c.Epoch = d.uvarint()
+	c.Term = d.uvarint()
+	c.Schema = d.uint32()
 	switch {
 	case d.err != nil:
 	case format != commitFormat && c.Schema > Schema:

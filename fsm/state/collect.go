@@ -137,7 +137,8 @@ func (c *collection) collectHeads(ctx context.Context, s *sweep) error {
 		if err != nil || !stale {
 			return err
 		}
-		if c.unmark = append(c.unmark, mark.key); len(c.unmark) < collectMarks {
+		c.unmark = append(c.unmark, mark.key)
+		if len(c.unmark) < collectMarks {
 			return nil
 		}
 		return c.flush(ctx)
@@ -201,7 +202,8 @@ func (c *collection) collectUploads(ctx context.Context) error {
 
 // add marks garbage, or deletes it if its mark is old enough.
 func (c *collection) add(ctx context.Context, g garbage) error {
-	mark, rows := c.v.peek(tableUnreferenced, g.key), len(g.chunks)+2
+	mark := c.v.peek(tableUnreferenced, g.key)
+	rows := len(g.chunks) + 2
 	if len(c.mark) == collectMarks || c.rows+rows >= collectRows { // one more is the row of tableCollected
 		if err := c.flush(ctx); err != nil {
 			return err
@@ -210,7 +212,8 @@ func (c *collection) add(ctx context.Context, g garbage) error {
 	if mark == nil {
 		c.mark = append(c.mark, g.key)
 	} else if c.v.Now().Sub(markTime(mark)) > c.age {
-		c.remove, c.rows = append(c.remove, g), c.rows+rows
+		c.remove = append(c.remove, g)
+		c.rows = c.rows + rows
 	}
 	return nil
 }
@@ -229,13 +232,17 @@ func (c *collection) flush(ctx context.Context) error {
 		}
 		c.done.Marked += len(c.mark)
 	}
-	if deleted := 0; len(c.remove) > 0 {
+	deleted := 0
+	if len(c.remove) > 0 {
 		if err := c.u.Update(ctx, func(tx *Tx) error { deleted = deleteGarbage(tx, c.remove, c.age); return nil }); err != nil {
 			return fmt.Errorf("delete unreferenced contents: %w", err)
 		}
 		c.done.Deleted += deleted
 	}
-	c.mark, c.unmark, c.remove, c.rows = nil, nil, nil, 0
+	c.mark = nil
+	c.unmark = nil
+	c.remove = nil
+	c.rows = 0
 	return nil
 }
 

@@ -52,12 +52,13 @@ func (k *contentStore) has(digest string) bool {
 // rows counts the rows that the store keeps about contents.
 func (k *contentStore) rows() (n int) {
 	k.t.Helper()
-	if err := state.Rows(k.Local(), func(r state.RawRow) error {
+	err := state.Rows(k.Local(), func(r state.RawRow) error {
 		if r.Table == "_contents" || r.Table == "_chunks" || r.Table == "_unreferenced" {
 			n++
 		}
 		return nil
-	}); err != nil {
+	})
+	if err != nil {
 		k.t.Fatal(err)
 	}
 	return n
@@ -87,7 +88,9 @@ func TestUnreferencedContentsAreDeleted(t *testing.T) {
 	if got := k.collect(); got != (state.Collected{}) {
 		t.Errorf("an empty store: %+v", got)
 	}
-	named, early, unused := k.stage(1000), k.stage(300<<10), k.stage(500<<10)
+	named := k.stage(1000)
+	early := k.stage(300 << 10)
+	unused := k.stage(500 << 10)
 	k.reference("i1", named)
 	if got := k.collect(); got != (state.Collected{Marked: 2}) {
 		t.Errorf("first collection: %+v", got)
@@ -104,7 +107,8 @@ func TestUnreferencedContentsAreDeleted(t *testing.T) {
 	}
 	update(t, k.DB, func(tx *state.Tx) error { state.Delete[note](tx, "i1"); state.Delete[note](tx, "i2"); return nil })
 	k.later(time.Hour)
-	if k.later(keepFor + time.Hour); k.rows() != 0 {
+	k.later(keepFor + time.Hour)
+	if k.rows() != 0 {
 		t.Errorf("%d rows of unreferenced contents are left", k.rows())
 	}
 }
@@ -117,7 +121,8 @@ func TestIncompleteUploadsAreDeleted(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	commits := 0
 	k.BeforeCommit(func(*state.Commit) {
-		if commits++; commits == 3 { // the domain's keys, a part
+		commits++
+		if commits == 3 { // the domain's keys, a part
 			cancel()
 		}
 	})
@@ -201,7 +206,8 @@ func TestContentReferencedDuringCollectionIsKept(t *testing.T) {
 				t.Fatal("nothing was committed in between")
 			}
 			for range 3 {
-				if k.later(keepFor + time.Hour); !k.has(digest) {
+				k.later(keepFor + time.Hour)
+				if !k.has(digest) {
 					t.Fatal("a referenced content was deleted")
 				}
 			}
@@ -240,7 +246,8 @@ func TestCollectionCommitsAreLimited(t *testing.T) {
 // TestListKeepsItsContents checks that contents are kept while a list that names them is referenced.
 func TestListKeepsItsContents(t *testing.T) {
 	k := newContentStore(t)
-	one, other := k.stage(1000), k.stage(1000)
+	one := k.stage(1000)
+	other := k.stage(1000)
 	var list string
 	update(t, k.DB, func(tx *state.Tx) (err error) {
 		if list, err = state.PutList(tx, "acme", []byte(`["`+one+`"]`)); err != nil {
@@ -255,7 +262,8 @@ func TestListKeepsItsContents(t *testing.T) {
 	}
 	update(t, k.DB, func(tx *state.Tx) error { state.Delete[note](tx, "i1"); return nil })
 	k.later(time.Hour)
-	if k.later(keepFor + time.Hour); k.has(list) || k.has(one) {
+	k.later(keepFor + time.Hour)
+	if k.has(list) || k.has(one) {
 		t.Error("contents of a list that nothing references were kept")
 	}
 }
@@ -297,17 +305,21 @@ func TestCollectionInSeveralSweeps(t *testing.T) {
 	k.SetClock(func() time.Time { return k.now })
 	var kept, lost []string
 	update(t, k.DB, func(tx *state.Tx) (err error) {
-		kept, lost = nil, nil
+		kept = nil
+		lost = nil
 		put := func(f func(*state.Tx, string, []byte) (string, error), text ...any) string {
 			digest, failure := f(tx, "acme", fmt.Append(nil, text...))
 			err = errors.Join(err, failure)
 			return digest
 		}
 		for i := range 30 {
-			direct, listed, unused := put(state.PutContent, "direct", i), put(state.PutContent, "listed", i), put(state.PutContent, "unused", i)
+			direct := put(state.PutContent, "direct", i)
+			listed := put(state.PutContent, "listed", i)
+			unused := put(state.PutContent, "unused", i)
 			inner := put(state.PutList, listed)
 			outer := put(state.PutList, inner)
-			kept, lost = append(kept, direct, listed, inner, outer), append(lost, unused, put(state.PutList, unused))
+			lost = append(lost, unused, put(state.PutList, unused))
+			kept = append(kept, direct, listed, inner, outer)
 			err = errors.Join(err, state.Put(tx, &note{ID: fmt.Sprint(i), Org: "acme", Text: direct + outer}))
 		}
 		return err

@@ -147,7 +147,8 @@ func TestForgottenCommitsAreTooOld(t *testing.T) {
 	forgotten := 0
 	for n := range 40 {
 		update(t, db, changesTo("2", n))
-		a, b := propose(t, db, applied), propose(t, db, stale)
+		a := propose(t, db, applied)
+		b := propose(t, db, stale)
 		switch a.Outcome {
 		case state.Applied:
 			if a != first || forgotten > 0 {
@@ -272,7 +273,8 @@ func TestUpdateEndsWithItsContext(t *testing.T) {
 		if err := db.Inject(changesTo("1", 1)); err != nil {
 			t.Error(err)
 		}
-		if tries++; tries == 5 {
+		tries++
+		if tries == 5 {
 			cancel()
 		}
 	})
@@ -318,7 +320,8 @@ func TestListAppend(t *testing.T) {
 	for w := range 6 {
 		wg.Go(func() {
 			for n := range 30 {
-				id, at := fmt.Sprintf("%d-%d", w, n), string(rune('a'+(w+n)%3))
+				id := fmt.Sprintf("%d-%d", w, n)
+				at := string(rune('a' + (w+n)%3))
 				var s seen
 				err := db.Update(t.Context(), func(tx *state.Tx) error {
 					s = seen{id: id, lists: map[string][]string{}, at: at}

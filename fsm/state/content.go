@@ -177,7 +177,8 @@ func (e *contentsError) Error() string {
 // storeContents stores the contents of a transaction before it runs again, as many in a commit as fit.
 func storeContents(ctx context.Context, u Updater, contents []newContent) error {
 	for len(contents) > 0 {
-		n, size := 0, 0
+		n := 0
+		size := 0
 		for n < len(contents) && (n == 0 || size+len(contents[n].packed) <= maxInline) {
 			size += len(contents[n].packed) + 512 // for keys and ranges
 			n++
@@ -224,12 +225,14 @@ type Updater interface {
 func StageContent(ctx context.Context, u Updater, domain string, content []byte) (digest string, err error) {
 	digest = Digest(content)
 	var packed []byte
-	key, stored := "", false
+	key := ""
+	stored := false
 	err = u.Update(ctx, func(tx *Tx) (err error) {
 		if key, err = tx.newContentKey(domain, digest); err != nil {
 			return err
 		}
-		if stored = tx.exists(tableContents, key); stored {
+		stored = tx.exists(tableContents, key)
+		if stored {
 			keepContent(tx, key)
 			return nil
 		}
@@ -308,7 +311,8 @@ func DecodedContent[T any](r Reader, domain, digest string) (*T, error) {
 	if rec == nil {
 		return nil, fmt.Errorf("%w: a content is missing", ErrDecode)
 	}
-	all, key := r.store().decoded, decodedKey[T](rec.key)
+	all := r.store().decoded
+	key := decodedKey[T](rec.key)
 	if ref, ok := all.Load(key); ok {
 		if t := ref.(weak.Pointer[T]).Value(); t != nil {
 			return t, nil

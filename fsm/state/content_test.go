@@ -147,7 +147,8 @@ func TestContentsAfterRotationAndRestore(t *testing.T) {
 		t.Errorf("the state names the cluster keys %v", ids)
 	}
 	wantContent(t, db.Local(), "acme", digest, "a file")
-	saved, only := db.Save(t), &seal.Keyring{}
+	saved := db.Save(t)
+	only := &seal.Keyring{}
 	only.Add(next)
 	fresh := statetest.NewOptions(t, state.Options{Tables: statetest.Tables(t, noteTable()), Keys: only})
 	fresh.Restore(t, saved)
@@ -159,10 +160,11 @@ func BenchmarkPutContent(b *testing.B) {
 	db := statetest.New(b, noteTable())
 	text := strings.Repeat("listen = 0.0.0.0:8080\n", 190)
 	for i := 0; b.Loop(); i++ {
-		if err := db.Inject(func(tx *state.Tx) error {
+		err := db.Inject(func(tx *state.Tx) error {
 			_, err := state.PutContent(tx, "acme", fmt.Append(nil, i, text))
 			return err
-		}); err != nil {
+		})
+		if err != nil {
 			b.Fatal(err)
 		}
 	}
@@ -173,14 +175,19 @@ func TestTransactionWithManyContents(t *testing.T) {
 	db := statetest.New(t, noteTable())
 	noise := make([]byte, 3000<<10)
 	_, _ = rand.Read(noise)
-	largest, commits := 0, 0
-	db.BeforeCommit(func(c *state.Commit) { largest, commits = max(largest, c.EncodedSize()), commits+1 })
+	largest := 0
+	commits := 0
+	db.BeforeCommit(func(c *state.Commit) {
+		largest = max(largest, c.EncodedSize())
+		commits = commits + 1
+	})
 	put := func() (digests []string) {
 		t.Helper()
 		update(t, db, func(tx *state.Tx) error {
 			digests = nil
 			for i := range 3000 {
-				from, to := i<<10, (i+1)<<10
+				from := i << 10
+				to := (i + 1) << 10
 				if i == 7 {
 					to = from + 500<<10 // this one does not fit by itself
 				}
@@ -203,7 +210,8 @@ func TestTransactionWithManyContents(t *testing.T) {
 		t.Errorf("%d commits, the largest of %d bytes", commits, largest)
 	}
 	commits = 0
-	if put(); commits != 1 {
+	put()
+	if commits != 1 {
 		t.Errorf("%d commits to refer to existing contents", commits)
 	}
 }

@@ -19,7 +19,8 @@ import (
 
 // flushedTwice returns a store with 200 jobs on disk and some in its buffer, and a channel with the error that stops it.
 func flushedTwice(t testing.TB) (*statetest.DB, state.Options, <-chan error) {
-	o, fatal := diskOptions(t, 0), make(chan error, 1)
+	o := diskOptions(t, 0)
+	fatal := make(chan error, 1)
 	o.Fatal = func(err error) { fatal <- err }
 	db := statetest.NewOptions(t, o)
 	for _, first := range []int{0, 100} {
@@ -68,7 +69,8 @@ func TestDamagedCheckpointIsRefused(t *testing.T) {
 			if info, err := os.Stat(path); err == nil && info.Size() == 0 && change != nil {
 				continue
 			}
-			dir, name := filepath.Join(t.TempDir(), "copy"), filepath.Base(path)
+			dir := filepath.Join(t.TempDir(), "copy")
+			name := filepath.Base(path)
 			must(t, os.CopyFS(dir, os.DirFS(good)))
 			if change == nil {
 				must(t, os.Remove(filepath.Join(dir, name)))
@@ -92,7 +94,8 @@ func TestDamagedCheckpointIsRefused(t *testing.T) {
 			}
 		}
 	}
-	if must(t, st.Load(good)); statetest.Digest(t, st) != statetest.Digest(t, db.Store()) {
+	must(t, st.Load(good))
+	if statetest.Digest(t, st) != statetest.Digest(t, db.Store()) {
 		t.Error("the intact checkpoint has another state")
 	}
 }
@@ -185,7 +188,8 @@ func TestCheckpointOfDamagedDirectoryStopsNode(t *testing.T) {
 
 func TestRowsStayInMemoryWhileTheDiskFails(t *testing.T) {
 	const buffer = 200 << 10
-	o, fatal := diskOptions(t, buffer), make(chan error, 1)
+	o := diskOptions(t, buffer)
+	fatal := make(chan error, 1)
 	o.Fatal = func(err error) { fatal <- err }
 	db := statetest.NewOptions(t, o)
 	must(t, os.WriteFile(o.Dir, nil, 0o600)) // no directory can be created

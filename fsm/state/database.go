@@ -94,7 +94,9 @@ func (ds *databases) add(open func() (*database, error)) (*diskView, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrStorage, err)
 	}
-	d.all, d.snapshots, d.cache = ds, map[uint64]DatabaseSnapshot{}, newRowCache()
+	d.all = ds
+	d.snapshots = map[uint64]DatabaseSnapshot{}
+	d.cache = newRowCache()
 	if ds.open == nil {
 		ds.open = map[*database]struct{}{}
 	}
@@ -190,7 +192,8 @@ func (d *database) close() (err error) {
 		err = errors.Join(err, s.Close())
 	}
 	err = errors.Join(err, d.db.Close())
-	d.db, d.snapshots = nil, nil
+	d.db = nil
+	d.snapshots = nil
 	if d.dir != "" {
 		err = errors.Join(err, os.RemoveAll(d.dir))
 	}

@@ -105,13 +105,16 @@ func exported(t testing.TB, dir string) []byte {
 func randomJobs(r *rand.Rand) func(tx *state.Tx) error {
 	return func(tx *state.Tx) (err error) {
 		for range 1 + r.IntN(6) {
-			id, org := strings.Repeat("1", r.IntN(2))+fmt.Sprint(r.IntN(60)), string(rune('a'+r.IntN(2))) // some keys are prefixes of others
+			// Some keys are prefixes of others.
+			id := strings.Repeat("1", r.IntN(2)) + fmt.Sprint(r.IntN(60))
+			org := string(rune('a' + r.IntN(2)))
 			switch r.IntN(12) {
 			case 0, 1, 2, 3:
 				err = state.Put(tx, &job{ID: id, Org: org, Done: r.IntN(3) > 0})
 			case 4, 5:
 				if j, ok := state.Edit[job](tx, id); ok {
-					j.Done, j.Count = !j.Done, j.Count+1
+					j.Done = !j.Done
+					j.Count = j.Count + 1
 					err = state.Put(tx, j)
 				}
 			case 6, 7:
@@ -184,9 +187,12 @@ func (w *twins) propose(c *state.Commit) state.Outcome {
 
 // compare compares the stores now, and their present views again later.
 func (w *twins) compare() {
-	memory, onDisk := w.memory.Store().View(), w.disk.View()
+	memory := w.memory.Store().View()
+	onDisk := w.disk.View()
 	same := func() {
-		if want, got := readAll(memory), readAll(onDisk); got != want {
+		want := readAll(memory)
+		got := readAll(onDisk)
+		if got != want {
 			w.t.Fatalf("at index %d the store on disk has\n%s\nand that in memory\n%s", memory.Index(), got, want)
 		}
 	}
@@ -196,7 +202,9 @@ func (w *twins) compare() {
 		w.t.Fatal("the snapshots differ")
 	}
 	for _, org := range []string{"a", "b"} {
-		if want, got := state.StoredBytes(memory, org), state.StoredBytes(onDisk, org); got != want {
+		want := state.StoredBytes(memory, org)
+		got := state.StoredBytes(onDisk, org)
+		if got != want {
 			w.t.Fatalf("%s stores %d bytes on disk, and %d in memory", org, got, want)
 		}
 	}
@@ -204,7 +212,8 @@ func (w *twins) compare() {
 
 // checkpoint takes a checkpoint that is saved after further commits, flushes and restores.
 func (w *twins) checkpoint() {
-	c, want := w.disk.Checkpoint(), w.memory.Save(w.t)
+	c := w.disk.Checkpoint()
+	want := w.memory.Save(w.t)
 	w.later = append(w.later, func() {
 		dir := filepath.Join(w.t.TempDir(), "checkpoint")
 		must(w.t, c.Save(dir))
@@ -242,14 +251,17 @@ func (w *twins) restart() {
 func TestStoreOnDiskEqualsStoreInMemory(t *testing.T) {
 	seed := rand.Uint64()
 	t.Log("seed", seed)
-	r, o := rand.New(rand.NewPCG(seed, 3)), diskOptions(t, 40<<10)
+	r := rand.New(rand.NewPCG(seed, 3))
+	o := diskOptions(t, 40<<10)
 	w := &twins{t: t, r: r, o: o, memory: statetest.NewOptions(t, state.Options{Tables: o.Tables, Keys: o.Keys}), disk: openStore(t, o)}
 	must(t, w.disk.Restore(bytes.NewReader(w.memory.Save(t))))
 	var waiting []*state.Commit
-	outcomes, flushed := map[state.Outcome]int{}, false
+	outcomes := map[state.Outcome]int{}
+	flushed := false
 	for step := range 1500 {
 		c, err := w.disk.Attempt(state.TxOptions{}, randomJobs(r))
-		if must(t, err); c != nil {
+		must(t, err)
+		if c != nil {
 			waiting = append(waiting, c)
 		}
 		for len(waiting) > r.IntN(4) {
@@ -309,7 +321,8 @@ func TestReadersSeeWholeCommitsDuringFlushes(t *testing.T) {
 	for round := range 60 { // each deletes five jobs, edits fifteen and adds five
 		must(t, db.Inject(func(tx *state.Tx) (err error) {
 			for n := 5*round - 5; n < 5*round+20 && err == nil; n++ {
-				if id := fmt.Sprintf("%04d", n); n < 5*round {
+				id := fmt.Sprintf("%04d", n)
+				if n < 5*round {
 					state.Delete[job](tx, id)
 				} else {
 					err = state.Put(tx, &job{ID: id, Org: "a", Done: n%7 != round%7, Count: round})
@@ -432,7 +445,8 @@ func TestHeapDoesNotGrowWithHistory(t *testing.T) {
 		}
 		putJobs(t, db, 500*round, 500*round+500, 1000)
 		_, err := state.StageContent(t.Context(), db, "a", randomContent(byte(round), 4<<20))
-		if must(t, err); db.Store().Buffered() > 3*buffer {
+		must(t, err)
+		if db.Store().Buffered() > 3*buffer {
 			t.Fatalf("the buffer has %d bytes", db.Store().Buffered())
 		}
 	}
@@ -442,7 +456,8 @@ func TestHeapDoesNotGrowWithHistory(t *testing.T) {
 	if grown := liveHeap() - before; grown > allowed {
 		t.Errorf("writing has added %d MiB to the heap", grown>>20)
 	}
-	o.Dir, before = o.Dir+"2", liveHeap()
+	o.Dir = o.Dir + "2"
+	before = liveHeap()
 	st := openStore(t, o)
 	r, w := io.Pipe()
 	go func() { w.CloseWithError(state.WriteCheckpoint(w, disk.Pebble{}, dir)) }()

@@ -113,13 +113,15 @@ func (c *cursor[T]) fill() error {
 		return nil
 	}
 	var last []byte
-	size, more := 0, false
+	size := 0
+	more := false
 	err := v.read(func() (err error) {
 		failed := v.snapshot.Scan(c.lower, c.upper, func(key, value []byte) bool {
 			last = bytes.Clone(key)
 			e := entry[T]{key: last[1:]}
 			e.value, err = c.decode(e.key, value)
-			c.page, size = append(c.page, e), size+len(value)
+			c.page = append(c.page, e)
+			size = size + len(value)
 			more = len(c.page) == c.size || size >= pageBytes
 			return err == nil && !more
 		})
@@ -128,7 +130,8 @@ func (c *cursor[T]) fill() error {
 		}
 		return err
 	})
-	switch c.size = min(4*c.size, maxPage); {
+	c.size = min(4*c.size, maxPage)
+	switch {
 	case err != nil:
 		c.page = nil
 	case !more:
@@ -149,14 +152,16 @@ func (c *cursor[T]) merge(e entry[T], f func(T) bool) (bool, error) {
 		if len(c.page) == 0 {
 			break
 		}
-		next, order := c.page[0], -1
+		next := c.page[0]
+		order := -1
 		if e.key != nil {
 			order = bytes.Compare(next.key, e.key)
 		}
 		if order > 0 {
 			break
 		}
-		if c.page = c.page[1:]; order == 0 {
+		c.page = c.page[1:]
+		if order == 0 {
 			break
 		}
 		if !f(next.value) {

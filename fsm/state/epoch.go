@@ -43,7 +43,9 @@ func (s *Store) NewEpoch(o EpochOptions) (*Snapshot, error) {
 		o.IsClusterRow = func(string, string) bool { return false }
 	}
 	pub := s.pub.Load()
-	next, epoch, window := *pub, pub.epoch, s.window()
+	next := *pub
+	epoch := pub.epoch
+	window := s.window()
 	next.index = max(pub.index, o.Index)
 	if o.Term != 0 {
 		next.term = o.Term
@@ -52,14 +54,18 @@ func (s *Store) NewEpoch(o EpochOptions) (*Snapshot, error) {
 		next.time = max(pub.time, o.Time.UnixNano())
 	}
 	if o.Current != nil {
-		now, own := o.Current.pub, o.IsClusterRow
+		now := o.Current.pub
+		own := o.IsClusterRow
 		if pub.schema > now.schema {
 			return nil, model.Errorf(model.Conflict, "the restored state has schema %d, but the cluster has schema %d: "+
 				"update all members, wait until `muster cluster status` shows the new schema, then restore again", pub.schema, now.schema)
 		}
 		o.IsClusterRow = func(table, key string) bool { return table == tableSchema || own(table, key) } // the schema is never lowered
-		next.index, next.time, next.schema = max(next.index, now.index), max(next.time, now.time), now.schema
-		epoch, window = max(epoch, now.epoch), o.Current.st.window()
+		next.index = max(next.index, now.index)
+		next.time = max(next.time, now.time)
+		next.schema = now.schema
+		epoch = max(epoch, now.epoch)
+		window = o.Current.st.window()
 	}
 	if o.ResetTime {
 		next.time = o.Time.UnixNano()
@@ -70,7 +76,8 @@ func (s *Store) NewEpoch(o EpochOptions) (*Snapshot, error) {
 	if err := t.replaceClusterRows(pub, o); err != nil {
 		return nil, err
 	}
-	next.rows, next.members = t.rows.CommitOnly(), t.members.CommitOnly()
+	next.rows = t.rows.CommitOnly()
+	next.members = t.members.CommitOnly()
 	return &Snapshot{st: s, pub: &next, history: newHistory(window, next.index)}, nil
 }
 

@@ -14,7 +14,8 @@ import (
 // TestNewEpochKeepsClusterRows restores the state of another cluster. The cluster's own rows must stay, all others must
 // be replaced, and commits and events of earlier epochs must be refused.
 func TestNewEpochKeepsClusterRows(t *testing.T) {
-	old, now := statetest.NewOptions(t, state.Options{Tables: tables(t)}), statetest.NewOptions(t, state.Options{Tables: tables(t)})
+	old := statetest.NewOptions(t, state.Options{Tables: tables(t)})
+	now := statetest.NewOptions(t, state.Options{Tables: tables(t)})
 	put(t, old, &item{ID: "i1", Env: "e1", Name: "a", Count: 1}, &item{ID: "i2", Env: "e1", Name: "b", Count: 2})
 	update(t, old, func(tx *state.Tx) error { return state.Put(tx, &env{ID: "own-old"}) })
 	for range 20 { // its index is higher than that of the backup

@@ -65,7 +65,8 @@ func fitPaths(events []WriteEvent, space int) {
 	}
 	sort.SliceStable(paths, func(i, j int) bool { return len(*paths[i]) < len(*paths[j]) })
 	for _, path := range paths {
-		if space -= len(*path) + 2; space < 0 {
+		space -= len(*path) + 2
+		if space < 0 {
 			*path = ""
 		}
 	}

@@ -11,7 +11,8 @@ func (s *Store) FlushForTest() {
 	s.historyMu.Lock()
 	f := &s.flusher
 	limit := f.limit
-	f.limit, f.retryAt = 1, 0
+	f.limit = 1
+	f.retryAt = 0
 	s.startFlush()
 	f.limit = limit
 	s.historyMu.Unlock()

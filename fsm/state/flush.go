@@ -65,7 +65,8 @@ func (s *Store) Close() error {
 //
 // A writer never waits for a checkpoint: raft may need the writer to make progress before it saves one.
 func (s *Store) startFlush() (wait bool) {
-	f, p := &s.flusher, s.pub.Load()
+	f := &s.flusher
+	p := s.pub.Load()
 	if f.running == nil && s.databases.dir != "" && !f.closed && p.buffered >= max(f.limit, f.retryAt) && f.holds.Load() == 0 {
 		f.running = make(chan struct{})
 		go s.flush(p)
@@ -85,7 +86,8 @@ func (s *Store) waitForFlush() {
 // flush writes the buffer of a state to disk, and removes from the current state what has not changed since. Restores
 // wait for it, so the current state descends from p.
 func (s *Store) flush(p *published) {
-	w, retryAt := p.writeBuffer(), int64(0)
+	w := p.writeBuffer()
+	retryAt := int64(0)
 	disk, err := w.write(s.databases, p.disk)
 	if err == nil {
 		s.evict(w, disk)
@@ -101,7 +103,8 @@ func (s *Store) flush(p *published) {
 	s.historyMu.Lock()
 	defer s.historyMu.Unlock()
 	close(s.flusher.running)
-	s.flusher.running, s.flusher.retryAt = nil, retryAt
+	s.flusher.running = nil
+	s.flusher.retryAt = retryAt
 }
 
 // amend replaces the current state by one in which readers see the same.
@@ -206,7 +209,8 @@ func (w *writes) reclaim(disk *diskView, buffered int64) error {
 		if e.value != nil {
 			buffered -= e.value.cost()
 		} else if bytes.HasPrefix(e.key, []byte(tableChunks+sep)) {
-			if last = append([]byte{diskRow}, e.key...); first == nil {
+			last = append([]byte{diskRow}, e.key...)
+			if first == nil {
 				first = last
 			}
 		}
@@ -219,10 +223,12 @@ func (w *writes) reclaim(disk *diskView, buffered int64) error {
 
 // onDisk yields the keys and values as the database stores them.
 func (w *writes) onDisk(yield func(key, value []byte) bool) {
-	key, buf := []byte{}, []byte{}
+	key := []byte{}
+	buf := []byte{}
 	for _, e := range w.members {
 		var value []byte
-		if key = append(append(key[:0], diskMember), e.key...); e.value != "" {
+		key = append(append(key[:0], diskMember), e.key...)
+		if e.value != "" {
 			value = buf
 		}
 		if !yield(key, value) {
@@ -231,7 +237,8 @@ func (w *writes) onDisk(yield func(key, value []byte) bool) {
 	}
 	for _, e := range w.rows {
 		var value []byte
-		if key = append(append(key[:0], diskRow), e.key...); e.value != nil {
+		key = append(append(key[:0], diskRow), e.key...)
+		if e.value != nil {
 			buf = e.value.encode(buf[:0])
 			value = buf
 		}

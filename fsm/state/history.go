@@ -71,7 +71,8 @@ func (h *history) endEntry(index uint64) {
 // clone returns a copy that later changes do not affect.
 func (h *history) clone() *history {
 	g := *h.newest()
-	g.changes, g.applied = maps.Clone(g.changes), maps.Clone(g.applied)
+	g.changes = maps.Clone(g.changes)
+	g.applied = maps.Clone(g.applied)
 	c := &history{window: h.window, generations: slices.Clone(h.generations)}
 	c.generations[len(c.generations)-1] = &g
 	return c

@@ -37,7 +37,9 @@ type RawRow struct {
 // unchanged. For a damaged snapshot, Inspect describes what precedes the damage, and returns an error that wraps
 // ErrDecode and says where the damage is.
 func Inspect(r io.Reader, each func(RawRow) error) (*SnapshotContents, error) {
-	c, sum, size := &SnapshotContents{Tables: map[string]TableSize{}}, sha256.New(), new(counter)
+	c := &SnapshotContents{Tables: map[string]TableSize{}}
+	sum := sha256.New()
+	size := new(counter)
 	whole := io.TeeReader(r, io.MultiWriter(sum, size))
 	l := &loader{maxSchema: Schema, row: func(rec *record) error {
 		t := c.Tables[rec.table]
@@ -54,7 +56,10 @@ func Inspect(r io.Reader, each func(RawRow) error) (*SnapshotContents, error) {
 	if _, rest := io.Copy(io.Discard, whole); err == nil {
 		err = rest
 	}
-	c.SnapshotInfo, c.Events, c.Bytes, c.SHA256 = l.info, len(l.ring.list), uint64(*size), hex.EncodeToString(sum.Sum(nil))
+	c.SnapshotInfo = l.info
+	c.Events = len(l.ring.list)
+	c.Bytes = uint64(*size)
+	c.SHA256 = hex.EncodeToString(sum.Sum(nil))
 	if l.history != nil {
 		for _, g := range l.history.generations {
 			c.Changes += len(g.changes)

@@ -11,19 +11,23 @@ import (
 func TestHistoryMatchesModel(t *testing.T) {
 	r := rand.New(rand.NewPCG(8, 9))
 	m := newHistory(20*maxGenerations, 0)
-	full, applied := map[changeKey]uint64{}, map[ID]uint64{}
+	full := map[changeKey]uint64{}
+	applied := map[ID]uint64{}
 	var copied *history
 	var copiedAt uint64
 	for index := uint64(1); index < 3000; index++ {
 		for range r.IntN(4) {
 			k := changeKey(r.IntN(500))
-			m.newest().changes[k], full[k] = index, index
+			full[k] = index
+			m.newest().changes[k] = index
 		}
 		id := ID{byte(index), byte(index >> 8)}
-		m.newest().applied[id], applied[id] = Version{Index: index}, index
+		applied[id] = index
+		m.newest().applied[id] = Version{Index: index}
 		m.endEntry(index)
 		if r.IntN(50) == 0 {
-			copied, copiedAt = m.clone(), index
+			copied = m.clone()
+			copiedAt = index
 		}
 		for k, last := range full {
 			if r.IntN(10) > 0 {
@@ -171,7 +175,9 @@ func TestEncodedSize(t *testing.T) {
 		c.Reads = append(c.Reads, Read{Kind: ReadMembers, Table: "table", Name: name})
 		c.Writes = append(c.Writes, Write{Table: "table", Key: name, Ranges: []string{"a", "b", "c"}, Value: make([]byte, 100*i)})
 		c.Events = append(c.Events, WriteEvent{Write: i, Org: "org", Object: name})
-		if got, guess := len(c.Encode(nil)), c.EncodedSize(); got > guess || guess > got+120+40*len(c.Writes) {
+		got := len(c.Encode(nil))
+		guess := c.EncodedSize()
+		if got > guess || guess > got+120+40*len(c.Writes) {
 			t.Errorf("%d writes: %d bytes, and %d were expected", len(c.Writes), got, guess)
 		}
 	}

@@ -53,7 +53,8 @@ func (l layout) encode(b []byte, t *Tables) []byte {
 }
 
 func decodeLayout(payload []byte) (layout, error) {
-	d, l := decoder{s: string(payload)}, layout{}
+	d := decoder{s: string(payload)}
+	l := layout{}
 	for n := d.count(2); n > 0 && d.err == nil; n-- {
 		table := d.text()
 		l[table] = d.texts()

@@ -58,7 +58,8 @@ func (l *lockQueues) unlock(key string, index uint64) {
 func (l *lockQueues) release(key string, q *lockQueue) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if q.users--; q.users == 0 {
+	q.users--
+	if q.users == 0 {
 		delete(l.queues, key)
 	}
 }

@@ -79,7 +79,9 @@ func (b *Batch) appendLog(n *LogAppend) error {
 	if old == nil {
 		rec.key = strings.Clone(n.Log)
 	} else {
-		rec.key, rec.ranges, rec.value = old.key, old.ranges, old.value
+		rec.key = old.key
+		rec.ranges = old.ranges
+		rec.value = old.value
 	}
 	if len(rec.value) > openHead && len(rec.value)+size > logChunk {
 		next, err := b.closeChunk(rec)

@@ -66,7 +66,8 @@ func TestLogsKeepTheOrder(t *testing.T) {
 				t.Errorf("%s: the records differ when read backwards", when)
 			}
 			for range 20 {
-				from, to := uint64(r.IntN(len(all))), uint64(r.IntN(len(all)))
+				from := uint64(r.IntN(len(all)))
+				to := uint64(r.IntN(len(all)))
 				if to == 0 || from > to {
 					continue
 				}
@@ -109,7 +110,8 @@ func TestLogsDoNotConflict(t *testing.T) {
 	db := newDB(t)
 	update(t, db, appendTo("l", "first"))
 	old := db.Local()
-	one, two := attempt(t, db, appendTo("l", "second")), attempt(t, db, appendTo("l", "third"))
+	one := attempt(t, db, appendTo("l", "second"))
+	two := attempt(t, db, appendTo("l", "third"))
 	for _, c := range []*state.Commit{one, two, one} {
 		if res := propose(t, db, c); res.Outcome != state.Applied {
 			t.Errorf("outcome %s", res.Outcome)
@@ -325,7 +327,8 @@ func TestIncompressibleLogs(t *testing.T) {
 }
 
 func TestLongLogIsReadOnlyWhereNeeded(t *testing.T) {
-	db, now := newDB(t), time.Now()
+	db := newDB(t)
+	now := time.Now()
 	db.SetClock(func() time.Time { return now })
 	write := func(records int) {
 		for range records {

@@ -34,11 +34,13 @@ func UncompressedChunks(r Reader) int { return len(r.keys(tableLog, plainRange))
 // error, the next call continues.
 func CompressLogs(ctx context.Context, u Updater, v *View) (compressed int, err error) {
 	for keys := v.keys(tableLog, plainRange); len(keys) > 0; {
-		done, n := 0, 0
+		done := 0
+		n := 0
 		if err := u.Update(ctx, func(tx *Tx) (err error) { done, n, err = compressChunks(tx, keys); return err }); err != nil {
 			return compressed, fmt.Errorf("compress records of logs: %w", err)
 		}
-		keys, compressed = keys[done:], compressed+n
+		keys = keys[done:]
+		compressed = compressed + n
 	}
 	return compressed, nil
 }
@@ -66,18 +68,22 @@ func (s logSize) within(k LogRetention, now time.Time) bool {
 func (c *LogCompactor) Compact(ctx context.Context, u Updater, v *View, keep func(log string) LogRetention) (CompactedLogs, error) {
 	var out CompactedLogs
 	n, err := CompressLogs(ctx, u, v)
-	if out.CompressedChunks = n; err != nil {
+	out.CompressedChunks = n
+	if err != nil {
 		return out, err
 	}
-	changed, known := v.DifferenceFrom(c.at), c.sizes
-	c.at, c.sizes = v.Position(), map[string]logSize{}
+	changed := v.DifferenceFrom(c.at)
+	known := c.sizes
+	c.at = v.Position()
+	c.sizes = map[string]logSize{}
 	for _, log := range v.keys(tableLog, openRange) {
 		k := keep(log)
 		size, ok := known[log]
 		if ok && changed.Affects(Dependencies{changeKeyOf(changeMembers, tableLog, chunkRange+log)}) {
 			added := len(v.keys(tableLog, chunkRange+log)) - size.chunks
 			ok = size.chunks > 0 && added >= 0
-			size.chunks, size.bytes = size.chunks+added, size.bytes+added*2*logChunk
+			size.chunks = size.chunks + added
+			size.bytes = size.bytes + added*2*logChunk
 		}
 		if !k.Delete && (!ok || !size.within(k, v.Now())) {
 			size = measureLog(v, log)
@@ -97,7 +103,8 @@ func measureLog(v *View, log string) (s logSize) {
 		if to := mustChunkHead(rec).to; s.chunks == 0 || to.Before(s.oldest) {
 			s.oldest = to
 		}
-		s.chunks, s.bytes = s.chunks+1, s.bytes+len(rec.value)
+		s.chunks = s.chunks + 1
+		s.bytes = s.bytes + len(rec.value)
 	}
 	return s
 }
@@ -121,7 +128,8 @@ func applyRetention(ctx context.Context, u Updater, v *View, log string, k LogRe
 	out.DeletedChunks += len(drop)
 	if k.Author != nil && k.Bytes > 0 {
 		n, err := trimLog(ctx, u, v, v.keys(tableLog, chunkRange+log)[len(drop):], k)
-		if out.DeletedChunks += n; err != nil {
+		out.DeletedChunks += n
+		if err != nil {
 			return fmt.Errorf("trim log %q: %w", log, err)
 		}
 	}
@@ -154,7 +162,8 @@ func compressChunks(tx *Tx, keys []string) (done, n int, err error) {
 		if err := putCompressed(tx, rec, c); err != nil {
 			return 0, 0, err
 		}
-		n, size = n+1, size+len(tx.row(tableLog, key).value)
+		n = n + 1
+		size = size + len(tx.row(tableLog, key).value)
 	}
 	return len(keys), n, nil
 }

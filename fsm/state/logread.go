@@ -133,15 +133,18 @@ func decodeChunkHead(value []byte) (*chunk, error) {
 	switch d.byte() {
 	case logOpen:
 		c.open = true
-		if first := d.bytes(8); d.err == nil {
+		first := d.bytes(8)
+		if d.err == nil {
 			c.first = binary.BigEndian.Uint64([]byte(first))
 		}
 	case logZstd:
 		c.packed = true
 		fallthrough
 	case logPlain:
-		c.first, c.n = d.uvarint(), d.uvarint()
-		c.from, c.to = time.Unix(0, d.varint()).UTC(), time.Unix(0, d.varint()).UTC()
+		c.first = d.uvarint()
+		c.n = d.uvarint()
+		c.from = time.Unix(0, d.varint()).UTC()
+		c.to = time.Unix(0, d.varint()).UTC()
 		if c.packed {
 			c.size = d.uvarint()
 		}
@@ -175,11 +178,13 @@ func decodeChunk(value []byte, dec *zstd.Decoder) (*chunk, error) {
 		if uint64(len(body)) != c.size {
 			return nil, fmt.Errorf("%w: %d bytes of a log's records, not %d", ErrDecode, len(body), c.size)
 		}
-		c.body, c.packed = body, false
+		c.body = body
+		c.packed = false
 	}
 	n := uint64(0)
 	err = c.each(func(l LogRecord) bool {
-		if n++; c.open {
+		n++
+		if c.open {
 			if n == 1 || l.Time.Before(c.from) {
 				c.from = l.Time
 			}

@@ -58,10 +58,12 @@ func trimLog(ctx context.Context, u Updater, v *View, keys []string, k LogRetent
 
 // eachStored calls f with each record of a chunk, and its part of the chunk's stored size.
 func eachStored(v *View, key string, f func(l LogRecord, bytes float64)) {
-	rec, size := v.row(tableLog, key), 0
+	rec := v.row(tableLog, key)
+	size := 0
 	var all []LogRecord
 	readChunk(v, rec, LogRange{}, func(l LogRecord) bool {
-		all, size = append(all, l), size+len(l.Data)+1
+		all = append(all, l)
+		size = size + len(l.Data) + 1
 		return true
 	})
 	for _, l := range all {
@@ -71,12 +73,14 @@ func eachStored(v *View, key string, f func(l LogRecord, bytes float64)) {
 
 // excessOf returns how much each author has above a fair share of room.
 func excessOf(used map[Author]float64, room float64) map[Author]float64 {
-	ofKind, ofAuthors := map[string]float64{}, map[string][]float64{}
+	ofKind := map[string]float64{}
+	ofAuthors := map[string][]float64{}
 	for author, bytes := range used {
 		ofKind[author.Kind] += bytes
 		ofAuthors[author.Kind] = append(ofAuthors[author.Kind], bytes)
 	}
-	share, shareOfKind := map[string]float64{}, fairShare(slices.Collect(maps.Values(ofKind)), room)
+	share := map[string]float64{}
+	shareOfKind := fairShare(slices.Collect(maps.Values(ofKind)), room)
 	for kind, all := range ofAuthors {
 		share[kind] = fairShare(all, shareOfKind)
 	}
@@ -107,7 +111,8 @@ func deleteRecords(tx *Tx, drop map[string][]uint64) error {
 		if rec == nil {
 			continue
 		}
-		c, kept := mustChunk(tx, rec), false
+		c := mustChunk(tx, rec)
+		kept := false
 		var body []byte
 		_ = c.each(func(l LogRecord) bool { // mustChunk has checked the records
 			if _, dropped := slices.BinarySearch(numbers, l.Seq); dropped || l.deleted() {
@@ -115,10 +120,12 @@ func deleteRecords(tx *Tx, drop map[string][]uint64) error {
 				return true
 			}
 			stamp := binary.AppendVarint(binary.AppendUvarint(nil, l.Index), l.Time.UnixNano())
-			body, kept = append(append(binary.AppendUvarint(body, uint64(len(stamp)+len(l.Data))), stamp...), l.Data...), true
+			body = append(append(binary.AppendUvarint(body, uint64(len(stamp)+len(l.Data))), stamp...), l.Data...)
+			kept = true
 			return true
 		})
-		if c.body = body; !kept {
+		c.body = body
+		if !kept {
 			tx.pending(tableLog, key).rec = nil
 		} else if err := putCompressed(tx, rec, c); err != nil {
 			return fmt.Errorf("row %q of a log: %w", key, err)

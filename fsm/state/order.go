@@ -12,11 +12,14 @@ import (
 // The rows must also be in the range all, which is watched. InOrder cannot see the writes of a transaction, and causes no conflicts.
 func InOrder[T any, P rowPtr[T]](r Reader, all, prefix, after string) iter.Seq[*T] {
 	return func(yield func(*T) bool) {
-		v, table := Committed(r), P(nil).Table()
+		v := Committed(r)
+		table := P(nil).Table()
 		if v.ws != nil {
 			v.ws.add(v, changeMembers, table, all)
 		}
-		names, first := treeKey(nil, table, prefix), treeKey(nil, table, prefix+after+"\x01") // sorts right after sep
+		// sorts right after sep
+		names := treeKey(nil, table, prefix)
+		first := treeKey(nil, table, prefix+after+"\x01")
 		disk := newCursor(v.pub.disk, diskMember, names, func(key, _ []byte) (string, error) { return string(key[bytes.LastIndex(key, []byte(sep))+1:]), nil })
 		disk.lower = append([]byte{diskMember}, first...)
 		memory := func(yield func(entry[string]) bool) {

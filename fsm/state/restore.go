@@ -26,13 +26,16 @@ func (s *Store) Restore(r io.Reader) error {
 			return nil
 		}
 		pending.add(rec)
-		if b.next.buffered += rec.cost(); b.next.buffered < s.flusher.limit {
+		b.next.buffered += rec.cost()
+		if b.next.buffered < s.flusher.limit {
 			return nil
 		}
 		pending.sortMembers()
 		disk, err := pending.write(s.databases, b.next.disk)
 		if err == nil {
-			b.next.disk, b.next.buffered, pending = disk, 0, writes{}
+			b.next.disk = disk
+			b.next.buffered = 0
+			pending = writes{}
 		}
 		return err
 	}}
@@ -68,7 +71,9 @@ func (b *builder) insert(rec *record) {
 
 // end publishes the state that l has read, or discards it if err is not nil.
 func (b *builder) end(l *loader, err error) error {
-	s, next, members := b.st, b.next, b.members.end()
+	s := b.st
+	next := b.next
+	members := b.members.end()
 	if err != nil {
 		if next.disk != nil {
 			err = errors.Join(err, next.disk.d.close())
@@ -78,11 +83,19 @@ func (b *builder) end(l *loader, err error) error {
 	for _, key := range b.left {
 		members.Insert(key, "")
 	}
-	next.index, next.term, next.epoch, next.time, next.schema = l.info.Index, l.info.Term, l.info.Epoch, l.info.Time.UnixNano(), l.info.Schema
-	next.ring, next.restores, next.rows, next.members = l.ring, s.pub.Load().restores+1, b.rows.CommitOnly(), members.CommitOnly()
+	next.index = l.info.Index
+	next.term = l.info.Term
+	next.epoch = l.info.Epoch
+	next.time = l.info.Time.UnixNano()
+	next.schema = l.info.Schema
+	next.ring = l.ring
+	next.restores = s.pub.Load().restores + 1
+	next.rows = b.rows.CommitOnly()
+	next.members = members.CommitOnly()
 	s.waitForFlush()
 	s.historyMu.Lock()
-	s.history, s.flusher.retryAt = l.history, 0
+	s.history = l.history
+	s.flusher.retryAt = 0
 	s.usage.replace(b.stored)
 	s.publish(&next)
 	s.historyMu.Unlock()
@@ -119,7 +132,8 @@ func newMemberLoader() *memberLoader {
 }
 
 func (m *memberLoader) add(rec *record) {
-	if m.batch = append(m.batch, rec); len(m.batch) == 16<<10 {
+	m.batch = append(m.batch, rec)
+	if len(m.batch) == 16<<10 {
 		m.batches <- m.batch
 		m.batch = nil
 	}

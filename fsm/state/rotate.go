@@ -34,7 +34,8 @@ const resealBatch = 1024
 // FindRowsToReseal calls f with the rows of a view that are encrypted with an old key of their domain, some at a time, until f returns
 // an error. It reads all rows but the contents of other domains, and pauses while other commits arrive.
 func FindRowsToReseal(ctx context.Context, v *View, f func([]RowName) error) error {
-	s, newest := newScan(v), map[string]string{}
+	s := newScan(v)
+	newest := map[string]string{}
 	var found []RowName
 	check := func(rec *record) error {
 		h, err := seal.ParseHead(rec.value)
@@ -79,7 +80,8 @@ func Reseal(tx *Tx, rows []RowName) (int, error) {
 		if rec == nil || !rec.sealed() {
 			continue
 		}
-		if size += len(rec.value); i > 0 && size > maxReseal {
+		size += len(rec.value)
+		if i > 0 && size > maxReseal {
 			return i, nil
 		}
 		value, err := openValue(tx, rec)

@@ -76,7 +76,8 @@ func GetRow(r Reader, table, key string) (Row, bool) {
 	if s, ok := r.(*Static); ok {
 		return s.get(table, key)
 	}
-	def, rec := r.store().tables.defs[table], r.row(table, key)
+	def := r.store().tables.defs[table]
+	rec := r.row(table, key)
 	if def == nil || rec == nil {
 		return nil, false
 	}
@@ -88,7 +89,8 @@ func RowKeys(r Reader, table, rng string) []string { return r.keys(table, rng) }
 
 // DeleteRow is Delete for a table that is known only by name.
 func DeleteRow(tx *Tx, table, key string) {
-	rec, def := tx.row(table, key), tx.base.st.tables.defs[table]
+	rec := tx.row(table, key)
+	def := tx.base.st.tables.defs[table]
 	if rec == nil {
 		return
 	}
@@ -153,7 +155,8 @@ func VersionOf[T any, P rowPtr[T]](r Reader, key string) (Version, bool) {
 // cannot be encoded as JSON).
 func Put[T any, P rowPtr[T]](tx *Tx, row *T) error {
 	p := P(row)
-	table, key := p.Table(), p.Key()
+	table := p.Table()
+	key := p.Key()
 	def, err := tx.base.st.tables.of(table, row)
 	if err != nil {
 		return err

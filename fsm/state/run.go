@@ -18,7 +18,8 @@ func (s *Store) Attempt(o TxOptions, fn func(*Tx) error) (c *Commit, err error) 
 			if !ok {
 				panic(p)
 			}
-			c, err = nil, bad
+			c = nil
+			err = bad
 		}
 	}()
 	tx := s.Begin(o)
@@ -135,7 +136,8 @@ const maxStored = 10
 
 // storeContents stores contents that do not fit into one commit with the transaction.
 func (r *run) storeContents(ctx context.Context, contents []newContent) error {
-	if r.stored++; r.stored > maxStored {
+	r.stored++
+	if r.stored > maxStored {
 		return tooBusy(fmt.Errorf("new contents in each of %d attempts", maxStored))
 	}
 	if r.lockedKey != "" { // the other commits may need it
@@ -201,7 +203,8 @@ func (r *run) lock(ctx context.Context, key string) error {
 	if err != nil {
 		return tooBusy(err)
 	}
-	r.lockedKey, r.minIndex = key, max(r.minIndex, index)
+	r.lockedKey = key
+	r.minIndex = max(r.minIndex, index)
 	return r.catchUp(ctx)
 }
 

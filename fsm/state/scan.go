@@ -71,7 +71,8 @@ type pacer struct {
 
 // step counts a small unit of work, such as one row, and may pause. It returns the context's error.
 func (p *pacer) step(ctx context.Context) error {
-	if p.steps++; p.steps%paceSteps != 0 {
+	p.steps++
+	if p.steps%paceSteps != 0 {
 		return nil
 	}
 	index := p.st.AppliedIndex()

@@ -88,7 +88,8 @@ func decodeSchema(value []byte) (schema uint32, version string, err error) {
 }
 
 func (d *decoder) schema() (schema uint32, version string, err error) {
-	if schema = d.uint32(); schema < firstSchema {
+	schema = d.uint32()
+	if schema < firstSchema {
 		d.fail("invalid schema")
 	}
 	version = d.text()

@@ -68,7 +68,8 @@ func TestPutValidatesRows(t *testing.T) {
 }
 
 func TestCommitsHaveClusterSchema(t *testing.T) {
-	db, raised := newDB(t), nextDB(t)
+	db := newDB(t)
+	raised := nextDB(t)
 	if got := state.SchemaOf(db.Local()); got != 1 {
 		t.Errorf("schema %d before it was raised", got)
 	}
@@ -144,7 +145,8 @@ func TestRaiseSchemaConflictsWithNewMember(t *testing.T) {
 }
 
 func TestUnknownSchemaReportsNeededVersion(t *testing.T) {
-	old, raised := newDB(t), nextDB(t)
+	old := newDB(t)
+	raised := nextDB(t)
 	before := statetest.Digest(t, old.Store())
 	raise := &state.Commit{Base: old.Store().AppliedIndex(), Epoch: 1, Schema: 1,
 		Writes: []state.Write{{Table: "_schema", Key: "schema", Create: true, Value: append([]byte{byte(next), 5}, "7.8.9 and more"...)}}}

@@ -289,7 +289,8 @@ func (tx *Tx) dataKeysFor(domain string) (*DataKeys, error) {
 }
 
 func (tx *Tx) newDataKey(domain string) (DataKeyVersion, error) {
-	ring, active := tx.base.st.keys.ring, clusterKeys(tx.peek(tableClusterKey, clusterKeysRow)).Active
+	ring := tx.base.st.keys.ring
+	active := clusterKeys(tx.peek(tableClusterKey, clusterKeysRow)).Active
 	switch {
 	case ring == nil:
 		return DataKeyVersion{}, unreadable(errNoKeys)

@@ -35,7 +35,8 @@ func noteTable() state.TableDef {
 // sealing returns a store with one active cluster key.
 func sealing(t *testing.T) (*statetest.DB, *seal.Keyring, string) {
 	t.Helper()
-	ring, key := &seal.Keyring{}, seal.NewKey()
+	ring := &seal.Keyring{}
+	key := seal.NewKey()
 	ring.Add(key)
 	return statetest.NewOptions(t, state.Options{Tables: statetest.Tables(t, noteTable()), Keys: ring}), ring, key.ID()
 }
@@ -71,12 +72,13 @@ func wantNote(t *testing.T, r state.Reader, id, text string) {
 func rawNotes(t *testing.T, v *state.View) map[string][]byte {
 	t.Helper()
 	out := map[string][]byte{}
-	if err := state.Rows(v, func(r state.RawRow) error {
+	err := state.Rows(v, func(r state.RawRow) error {
 		if r.Table == "note" {
 			out[r.Key] = r.Value
 		}
 		return nil
-	}); err != nil {
+	})
+	if err != nil {
 		t.Fatal(err)
 	}
 	return out
@@ -209,7 +211,8 @@ func TestDataKeyRotation(t *testing.T) {
 		t.Fatalf("a rotation for what has no key: %v", err)
 	}
 	// Encrypt the old rows again while others are written.
-	before, after := db.Local(), 0
+	before := db.Local()
+	after := 0
 	rows := stale(t, before)
 	if len(rows) != 100 {
 		t.Fatalf("%d rows are stale, want 100", len(rows))

@@ -78,19 +78,22 @@ func TestAppliedTransactionsAreSerializable(t *testing.T) {
 				seen   string
 			}
 			var waiting []open
-			got, least := map[state.Outcome]int{}, 0
+			got := map[state.Outcome]int{}
+			least := 0
 			if window == 8 {
 				least = 60 // so that some grow too old
 			}
 			for range 4000 + 100*least {
 				if len(waiting) < least || len(waiting) < least+6 && r.IntN(2) == 0 {
-					o, seen := open{seed: r.Uint64() >> 32}, &strings.Builder{}
+					o := open{seed: r.Uint64() >> 32}
+					seen := &strings.Builder{}
 					c, err := db.Store().Attempt(state.TxOptions{}, randomTx(o.seed, seen))
 					if err != nil {
 						t.Fatal(err)
 					}
 					if c != nil {
-						o.commit, o.seen = c, seen.String()
+						o.commit = c
+						o.seen = seen.String()
 						waiting = append(waiting, o)
 					}
 					continue
@@ -132,7 +135,9 @@ func checkCopy(t *testing.T, db *statetest.DB) {
 	if err := st.Restore(snapshotOf(t, db)); err != nil {
 		t.Fatal(err)
 	}
-	if a, b := statetest.Digest(t, db.Store()), statetest.Digest(t, st); a != b {
+	a := statetest.Digest(t, db.Store())
+	b := statetest.Digest(t, st)
+	if a != b {
 		t.Fatal("a restored copy has another state")
 	}
 }

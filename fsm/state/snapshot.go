@@ -125,7 +125,8 @@ func (sn *Snapshot) writeRest(out *recordWriter, each func(func(*record) error) 
 		out.append(tagEvents, sn.pub.ring.list[i].encode)
 	}
 	var b []byte
-	rows, pace := uint64(0), pacer{st: sn.st, index: sn.st.AppliedIndex(), began: time.Now()}
+	rows := uint64(0)
+	pace := pacer{st: sn.st, index: sn.st.AppliedIndex(), began: time.Now()}
 	err := each(func(rec *record) error {
 		b = rec.encode(b[:0])
 		out.record(tagRow, b)
@@ -180,7 +181,8 @@ func (o *recordWriter) append(tag byte, encode func(b []byte) []byte) {
 	if tag != o.tag || len(o.batch) >= snapBatch {
 		o.flush()
 	}
-	o.tag, o.batch = tag, encode(o.batch)
+	o.batch = encode(o.batch)
+	o.tag = tag
 }
 
 // flush writes the batch.
@@ -205,7 +207,8 @@ func decodeRecord(payload []byte) (*record, error) {
 	if d.err != nil {
 		return nil, d.err
 	}
-	if r.value = bytes.Clone(payload[d.off:]); checkNames(r.table, r.key, r.ranges) != nil || !ascending(r.ranges) {
+	r.value = bytes.Clone(payload[d.off:])
+	if checkNames(r.table, r.key, r.ranges) != nil || !ascending(r.ranges) {
 		return nil, fmt.Errorf("%w: malformed names of a row", ErrDecode)
 	}
 	return r, nil
@@ -240,7 +243,8 @@ func (l *loader) read(r io.Reader, want string, record func(tag byte, payload []
 	if string(magic) != want {
 		return fmt.Errorf("%w: this is no snapshot of Muster, or one of an unknown format", ErrDecode)
 	}
-	sum, good := crc32.New(castagnoli), false
+	sum := crc32.New(castagnoli)
+	good := false
 	_, _ = sum.Write(magic) // a hash never fails
 	z := s2.NewReader(io.TeeReader(r, sum), s2.ReaderMaxBlockSize(snapBlock), s2.ReaderSkippableCB(sumChunk, func(r io.Reader) error {
 		want := sum.Sum(nil)
@@ -349,7 +353,8 @@ func (l *loader) meta(d *decoder) error {
 	}
 	l.info = SnapshotInfo{Index: d.uvarint(), Term: d.uvarint(), Epoch: d.uvarint(), Time: time.Unix(0, int64(d.uvarint())).UTC(),
 		Schema: schema, SchemaVersion: version}
-	window, limit := d.uvarint(), d.uvarint()
+	window := d.uvarint()
+	limit := d.uvarint()
 	if window == 0 || window > 1<<40 || limit == 0 || limit > 1<<40 {
 		d.fail("impossible sizes")
 	}

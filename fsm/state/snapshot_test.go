@@ -53,7 +53,8 @@ func TestRestoreFromSlowReaders(t *testing.T) {
 func blocksOf(snapshot []byte) (out [][]byte) {
 	for rest := snapshot[8:]; len(rest) > 0; {
 		n := 4 + int(rest[1]) + int(rest[2])<<8 + int(rest[3])<<16
-		out, rest = append(out, rest[:n]), rest[n:]
+		out = append(out, rest[:n])
+		rest = rest[n:]
 	}
 	return out
 }
@@ -124,7 +125,8 @@ type failing struct{ left int }
 var errFull = errors.New("the disk is full")
 
 func (f *failing) Write(p []byte) (int, error) {
-	if f.left -= len(p); f.left < 0 {
+	f.left -= len(p)
+	if f.left < 0 {
 		return 0, errFull
 	}
 	return len(p), nil

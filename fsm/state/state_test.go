@@ -150,7 +150,8 @@ func TestReadsAndWrites(t *testing.T) {
 	before, _ := state.VersionOf[item](v, "1")
 	update(t, db, func(tx *state.Tx) error {
 		i, _ := state.Edit[item](tx, "1")
-		i.Env, i.Count = "e2", 7
+		i.Env = "e2"
+		i.Count = 7
 		i.Name = "moved"
 		state.Delete[item](tx, "2")
 		return state.Put(tx, i)
@@ -294,7 +295,9 @@ func TestTransfers(t *testing.T) {
 		wg.Go(func() {
 			r := rand.New(rand.NewPCG(uint64(w), 7))
 			for range 100 {
-				from, to, n := fmt.Sprint(r.IntN(rows)), fmt.Sprint(r.IntN(rows)), r.IntN(5)
+				from := fmt.Sprint(r.IntN(rows))
+				to := fmt.Sprint(r.IntN(rows))
+				n := r.IntN(5)
 				err := db.Update(t.Context(), func(tx *state.Tx) error {
 					a, _ := state.Edit[item](tx, from)
 					a.Count -= n
@@ -420,7 +423,8 @@ func TestWaitIndex(t *testing.T) {
 
 // TestCachedCallsMakeOncePerTransaction also checks that other keys, types and transactions have their own results.
 func TestCachedCallsMakeOncePerTransaction(t *testing.T) {
-	db, made := newDB(t), 0
+	db := newDB(t)
+	made := 0
 	type key struct{ digest string }
 	length := func(r state.Reader, digest string) int {
 		return state.Cached(r, key{digest}, func() int { made++; return len(digest) })
@@ -442,7 +446,8 @@ func TestCachedCallsMakeOncePerTransaction(t *testing.T) {
 			t.Errorf("made %d times in a transaction, want 2", made)
 		}
 	}
-	if made = 0; length(db.Local(), "ab")+length(db.Local(), "ab") != 4 || made != 2 {
+	made = 0
+	if length(db.Local(), "ab")+length(db.Local(), "ab") != 4 || made != 2 {
 		t.Errorf("with a view, make was called %d times, want 2", made)
 	}
 }

@@ -21,7 +21,8 @@ func NewStatic() *Static {
 // Add adds rows with new keys. It does not copy them.
 func (s *Static) Add(rows ...Row) {
 	for _, row := range rows {
-		rec, object := &record{table: row.Table(), key: row.Key()}, any(row)
+		rec := &record{table: row.Table(), key: row.Key()}
+		object := any(row)
 		rec.cache.Store(&object)
 		s.rows[[2]string{rec.table, rec.key}] = rec
 		for _, rng := range row.Ranges() {

@@ -42,7 +42,10 @@ func newSweep(scan *scan, most int) *sweep {
 func (s *sweep) last() bool { return s.to == math.MaxUint64 }
 
 // next makes the sweep cover the hashes after the present ones.
-func (s *sweep) next() { s.from, s.to = s.to+1, math.MaxUint64 }
+func (s *sweep) next() {
+	s.from = s.to + 1
+	s.to = math.MaxUint64
+}
 
 func (s *sweep) hashOf(key string, head contentHead) uint64 {
 	return maphash.String(s.seed, contentDomain(key)) ^ maphash.String(s.seed, head.digest)
@@ -88,7 +91,8 @@ func (s *sweep) readHeads(ctx context.Context) error {
 		case head.list != 0:
 			ofLists = append(ofLists, hash)
 		case s.from <= hash && hash <= s.to:
-			if s.hashes = append(s.hashes, hash); len(s.hashes) > s.most {
+			s.hashes = append(s.hashes, hash)
+			if len(s.hashes) > s.most {
 				slices.Sort(s.hashes)
 				s.hashes = s.hashes[:s.most*3/4+1]
 				s.to = s.hashes[len(s.hashes)-1]
@@ -130,7 +134,8 @@ func (s *sweep) followLists(ctx context.Context) (err error) {
 
 // addReferences records which contents of a domain the value of a row references.
 func (s *sweep) addReferences(value []byte, domain string) {
-	run, ofDomain := 0, maphash.String(s.seed, domain)
+	run := 0
+	ofDomain := maphash.String(s.seed, domain)
 	for i, c := range value {
 		if (c < '0' || c > '9') && (c < 'a' || c > 'f') {
 			run = 0

@@ -58,7 +58,8 @@ func newTx(v *View, o TxOptions) *Tx {
 func Cached[K comparable, T any](r Reader, key K, make func() T) T {
 	tx, ok := r.(*Tx)
 	if of, derived := r.(*txReader); derived {
-		tx, ok = of.tx, true
+		tx = of.tx
+		ok = true
 	}
 	if !ok {
 		return make()
@@ -180,7 +181,8 @@ func (tx *Tx) Commit() (*Commit, error) {
 
 func (tx *Tx) assemble() (*Commit, error) {
 	c := &Commit{Base: tx.base.Index(), Epoch: tx.base.Epoch(), Term: tx.opts.Term, Schema: tx.base.pub.schema, Actor: tx.opts.Actor}
-	size, ofContents := 64+len(c.Actor), 0
+	size := 64 + len(c.Actor)
+	ofContents := 0
 	keys, err := tx.sealingKeys()
 	if err != nil {
 		return nil, err
@@ -191,7 +193,8 @@ func (tx *Tx) assemble() (*Commit, error) {
 			w.Value = k.Seal(w.Value, seal.Place{Table: w.Table, Key: w.Key})
 		}
 		n := len(w.Table) + len(w.Key) + len(w.Value) + 16 + stringsSize(w.Ranges)
-		if size += n; isContentTable(w.Table) || w.Table == tableUnreferenced {
+		size += n
+		if isContentTable(w.Table) || w.Table == tableUnreferenced {
 			ofContents += n
 		}
 		if p.event != nil {
@@ -267,7 +270,8 @@ type Change struct {
 func (tx *Tx) Changes() []Change {
 	var out []Change
 	for _, p := range tx.sorted((*pending).changed) {
-		c, def := Change{Table: p.table, Key: p.key, Audit: AuditNothing}, tx.base.st.tables.defs[p.table]
+		c := Change{Table: p.table, Key: p.key, Audit: AuditNothing}
+		def := tx.base.st.tables.defs[p.table]
 		if p.old != nil {
 			c.Old = mustOpenValue(tx, p.old)
 		}
@@ -275,7 +279,8 @@ func (tx *Tx) Changes() []Change {
 			c.New = mustOpenValue(tx, p.rec)
 		}
 		if def != nil { // nil for the store's own tables
-			c.Audit, c.Masked = def.audit, def.masked
+			c.Audit = def.audit
+			c.Masked = def.masked
 		}
 		if c.Audit != AuditNothing {
 			c.Row = def.read(tx, cmp.Or(p.rec, p.old))

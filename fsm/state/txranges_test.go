@@ -55,7 +55,9 @@ func checkRanges(t *testing.T, reader string, r state.Reader, want map[string]ta
 // TestReadersOfTransactionSeeRightRanges compares a transaction, its snapshots, and the view after an undo with a map.
 func TestReadersOfTransactionSeeRightRanges(t *testing.T) {
 	db := statetest.New(t, state.Define[tagged](state.TableOptions[tagged]{}))
-	rnd, names, now := rand.New(rand.NewPCG(1, 2)), oddNames(), map[string]tagged{}
+	rnd := rand.New(rand.NewPCG(1, 2))
+	names := oddNames()
+	now := map[string]tagged{}
 	name := func() string { return names[rnd.IntN(len(names))] }
 	for range 100 {
 		var undo []byte
@@ -65,7 +67,8 @@ func TestReadersOfTransactionSeeRightRanges(t *testing.T) {
 			var atMiddle map[string]tagged
 			for i := range 10 {
 				if i == 5 {
-					middle, atMiddle = tx.Snapshot(), maps.Clone(now)
+					middle = tx.Snapshot()
+					atMiddle = maps.Clone(now)
 				}
 				row := tagged{ID: name(), N: rnd.IntN(100)}
 				if rnd.IntN(3) == 0 {

@@ -37,7 +37,8 @@ func ViewWithUndo(v *View, undo []byte) (Reader, error) {
 		d.fail("unknown format of an undo record")
 	}
 	for n := d.uvarint(); n > 0 && d.err == nil; n-- {
-		table, key := d.text(), d.text()
+		table := d.text()
+		key := d.text()
 		var rec *record
 		if d.byte() == 1 {
 			rec = &record{table: table, key: key, ranges: d.texts(), value: d.data(), plaintext: true}
@@ -56,7 +57,9 @@ func (tx *Tx) Atomic(fn func() error) error {
 	for name, p := range tx.writes {
 		saved[name] = *p
 	}
-	appends, contents, notes := slices.Clone(tx.appends), len(tx.contents), len(tx.notes)
+	appends := slices.Clone(tx.appends)
+	contents := len(tx.contents)
+	notes := len(tx.notes)
 	err := fn()
 	if err == nil {
 		return nil
@@ -69,6 +72,9 @@ func (tx *Tx) Atomic(fn func() error) error {
 			delete(tx.writes, name)
 		}
 	}
-	tx.appends, tx.contents, tx.notes, tx.cached = appends, tx.contents[:contents], tx.notes[:notes], nil
+	tx.appends = appends
+	tx.contents = tx.contents[:contents]
+	tx.notes = tx.notes[:notes]
+	tx.cached = nil
 	return err
 }

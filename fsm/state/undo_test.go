@@ -80,12 +80,13 @@ func FuzzViewWithUndo(f *testing.F) {
 
 func TestUndoOfNothing(t *testing.T) {
 	db := statetest.New(t, orchestrate.Tables()...)
-	if err := db.Inject(func(tx *state.Tx) error {
+	err := db.Inject(func(tx *state.Tx) error {
 		if u := state.Undo(tx); !bytes.Equal(u, []byte{1, 0}) {
 			t.Errorf("%x", u)
 		}
 		return nil
-	}); err != nil {
+	})
+	if err != nil {
 		t.Fatal(err)
 	}
 }

@@ -32,7 +32,8 @@ func (s *storageUsage) add(grown map[string]int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for org, n := range grown {
-		if s.byOrg[org] += n; s.byOrg[org] == 0 {
+		s.byOrg[org] += n
+		if s.byOrg[org] == 0 {
 			delete(s.byOrg, org)
 		}
 	}

@@ -90,11 +90,12 @@ func randomWrite(tx *state.Tx, rnd *rand.Rand, org string, i int) error {
 func count(t *testing.T, db *statetest.DB, sum map[string]int64, fn func(tx *state.Tx) error) {
 	t.Helper()
 	var grown map[string]int64
-	if err := db.Update(t.Context(), func(tx *state.Tx) error {
+	err := db.Update(t.Context(), func(tx *state.Tx) error {
 		err := fn(tx)
 		grown = state.StorageGrowth(tx)
 		return err
-	}); err != nil {
+	})
+	if err != nil {
 		t.Fatal(err)
 	}
 	for org, n := range grown {

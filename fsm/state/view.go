@@ -54,7 +54,8 @@ func (v *View) Await(ctx context.Context, index uint64) (*View, error) {
 		return nil, err
 	}
 	later := v.st.View().WithTime(v.now)
-	later.ws, later.admission = v.ws, v.admission
+	later.ws = v.ws
+	later.admission = v.admission
 	return later, nil
 }
 

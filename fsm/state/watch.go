@@ -36,12 +36,14 @@ func (ws *WatchSet) add(v *View, kind byte, table, name string) {
 		return
 	}
 	if ws.st == nil {
-		ws.st, ws.restores = v.st, v.pub.restores
+		ws.st = v.st
+		ws.restores = v.pub.restores
 	}
 	if v.st != ws.st || v.pub.restores != ws.restores {
 		ws.stale = true
 	}
-	k, seen := changeKeyOf(kind, table, name), min(v.pub.index, ws.since)
+	k := changeKeyOf(kind, table, name)
+	seen := min(v.pub.index, ws.since)
 	if at, ok := ws.reads[k]; !ok || seen < at {
 		ws.reads[k] = seen
 	}

@@ -137,10 +137,12 @@ func TestReadsDuringWaitAreNotWatched(t *testing.T) {
 
 func TestRestoreWakesWatchers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		db, other := newDB(t), newDB(t)
+		db := newDB(t)
+		other := newDB(t)
 		put(t, db, &item{ID: "1", Env: "e", Name: "n"})
 		put(t, other, &item{ID: "1", Env: "e", Name: "n", Count: 42})
-		waiting, before := state.NewWatchSet(), state.NewWatchSet()
+		waiting := state.NewWatchSet()
+		before := state.NewWatchSet()
 		state.Get[item](db.Local().Watched(waiting), "1")
 		old := db.Local().Watched(before)
 		state.Get[item](old, "1")

@@ -45,7 +45,8 @@ func Commit(f *os.File, path string) error {
 
 // Discard closes and deletes a temporary file. It does nothing after Commit, so it can be deferred.
 func Discard(f *os.File) {
-	_, _ = f.Close(), os.Remove(f.Name())
+	_ = f.Close()
+	_ = os.Remove(f.Name())
 }
 
 // SyncDir makes the creations, renames and deletions in a directory durable. It does nothing where a directory cannot be

@@ -17,7 +17,8 @@ func must(t *testing.T, err error) {
 
 func TestWriteIgnoresLeftoverOfCrash(t *testing.T) {
 	dir := t.TempDir()
-	path, other := filepath.Join(dir, "key"), filepath.Join(t.TempDir(), "other")
+	path := filepath.Join(dir, "key")
+	other := filepath.Join(t.TempDir(), "other")
 	must(t, errors.Join(os.WriteFile(path, []byte("old"), 0o644), os.WriteFile(other, []byte("other"), 0o644), os.Symlink(other, path+".new")))
 	must(t, Write(path, []byte("new")))
 	info, err := os.Lstat(path)

@@ -55,8 +55,9 @@ func (b *Block) Lines(name string) []string {
 
 // Validate implements Attributes.
 func (b *Block) Validate(string) error {
-	if err := cmp.Or(checkEditedFile(b.Path, b.Owner, b.Mode, b.Validator), checkOneLine("comment", b.Comment),
-		checkLinePattern("after", b.After), checkLinePattern("before", b.Before)); err != nil {
+	err := cmp.Or(checkEditedFile(b.Path, b.Owner, b.Mode, b.Validator), checkOneLine("comment", b.Comment),
+		checkLinePattern("after", b.After), checkLinePattern("before", b.Before))
+	if err != nil {
 		return err
 	}
 	switch {

@@ -37,7 +37,8 @@ func Decode(id string, want json.RawMessage, into Attributes) error {
 
 // checkTags checks required fields and enumerations, at all depths.
 func checkTags(v reflect.Value) error {
-	switch v = reflect.Indirect(v); v.Kind() {
+	v = reflect.Indirect(v)
+	switch v.Kind() {
 	case reflect.Slice:
 		for i := range v.Len() {
 			if err := checkTags(v.Index(i)); err != nil {
@@ -124,7 +125,8 @@ func Unmarshal(want json.RawMessage, into any) error {
 
 // typeError says what to write in place of a value of the wrong type.
 func typeError(wrong *json.UnmarshalTypeError) error {
-	found, wanted := "a "+wrong.Value, "a whole number"
+	found := "a " + wrong.Value
+	wanted := "a whole number"
 	if wrong.Value == "array" || wrong.Value == "object" {
 		found = "an " + wrong.Value
 	}

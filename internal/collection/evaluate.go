@@ -68,7 +68,8 @@ func convert(value any, t reflect.Type) any {
 }
 
 func convertList(list []any, t reflect.Type) []any {
-	out, of := make([]any, 0, len(list)), memberType(t, "")
+	out := make([]any, 0, len(list))
+	of := memberType(t, "")
 	for _, element := range list {
 		if inner, ok := element.([]any); ok && of != nil && of.Kind() == reflect.String {
 			out = append(out, convertList(inner, t)...)

@@ -41,8 +41,9 @@ func (l *Line) ID(name string) string {
 
 // Validate implements Attributes.
 func (l *Line) Validate(string) error {
-	if err := cmp.Or(checkEditedFile(l.Path, l.Owner, l.Mode, l.Validator), checkOneLine("line", l.Line),
-		checkLinePattern("match", l.Match), checkLinePattern("after", l.After), checkLinePattern("before", l.Before)); err != nil {
+	err := cmp.Or(checkEditedFile(l.Path, l.Owner, l.Mode, l.Validator), checkOneLine("line", l.Line),
+		checkLinePattern("match", l.Match), checkLinePattern("after", l.After), checkLinePattern("before", l.Before))
+	if err != nil {
 		return err
 	}
 	switch {

@@ -90,7 +90,8 @@ func ParseAuthorizedKey(line string) (AuthorizedKey, bool) {
 	if err != nil || !strings.HasPrefix(encoded, "AAAA") {
 		return AuthorizedKey{}, false
 	}
-	key.Data, key.Comment = string(data), comment
+	key.Data = string(data)
+	key.Comment = comment
 	return key, true
 }
 
@@ -116,10 +117,12 @@ func (k AuthorizedKey) complete() bool {
 	data := []byte(k.Data)
 	for len(data) >= 4 {
 		size := binary.BigEndian.Uint32(data)
-		if data = data[4:]; int64(size) > int64(len(data)) {
+		data = data[4:]
+		if int64(size) > int64(len(data)) {
 			return false
 		}
-		fields, data = append(fields, string(data[:size])), data[size:]
+		fields = append(fields, string(data[:size]))
+		data = data[size:]
 	}
 	return len(data) == 0 && len(fields) > 1 && fields[0] == k.Type
 }

@@ -173,7 +173,8 @@ func nullIfTemplate(text string) any {
 // it is about a literal attribute alone.
 func (d Definition) checkLiterals(id string, given map[string]any, templated []string) error {
 	example, _ := ParseObject([]byte(d.Example))
-	trial, into := maps.Clone(given), d.New()
+	trial := maps.Clone(given)
+	into := d.New()
 	for _, name := range templated {
 		trial[name] = example[name]
 	}

@@ -40,7 +40,8 @@ func TestErrorsOfConnectionsHaveNoAddresses(t *testing.T) {
 	_ = conn.SetDeadline(time.Unix(1, 0))
 	_, read := conn.Read(make([]byte, 1))
 	_, write := io.WriteString(conn, "x")
-	_, _ = conn.Close(), ln.Close()
+	_ = conn.Close()
+	_ = ln.Close()
 	_, dial := d.DialContext(t.Context(), "tcp", "127.0.0.1:0")
 	if all := errors.Join(read, write, dial); !errors.Is(read, os.ErrDeadlineExceeded) || dial == nil || strings.Contains(all.Error(), "127.") {
 		t.Error(all)

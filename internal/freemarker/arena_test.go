@@ -15,11 +15,14 @@ func TestArena(t *testing.T) {
 		v := values.next()
 		*v = n
 		got = append(got, v)
-		list, same := lists.open(), []int(nil)
+		list := lists.open()
+		same := []int(nil)
 		for i := range n % 11 * (n % 7) {
-			list, same = append(list, n+i), append(same, n+i)
+			list = append(list, n+i)
+			same = append(same, n+i)
 		}
-		all, want = append(all, lists.close(list)), append(want, same)
+		all = append(all, lists.close(list))
+		want = append(want, same)
 	}
 	for n := range got {
 		_ = append(all[n], -1)

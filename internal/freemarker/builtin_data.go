@@ -32,7 +32,8 @@ func dataBuiltin(name string) (builtin, bool) {
 	case "merge":
 		return builtin{min: 1, max: 1, fn: func(c *call) *Value {
 			other := c.arg(0)
-			if c.object(); !other.isObject() {
+			c.object()
+			if !other.isObject() {
 				c.r.fail(c.x.args[0], Type, "?merge needs an object here, and %s is %s", c.r.code(c.x.args[0]), other.kindName())
 			}
 			return c.merge(c.v, other, 0)
@@ -61,7 +62,8 @@ func (c *call) json(v *Value) string {
 
 // enter counts a step into a value at a depth.
 func (c *call) enter(depth int) {
-	if c.r.step(c.x.start); depth > MaxDataDepth {
+	c.r.step(c.x.start)
+	if depth > MaxDataDepth {
 		c.fail(Limit, "lists and objects nest deeper than %d", MaxDataDepth)
 	}
 }
@@ -111,7 +113,8 @@ func isBlock(v *Value) bool {
 
 // writeYAML writes a value in block style. Its first line is indented already, and its last one has no line break.
 func (c *call) writeYAML(v *Value, depth int) {
-	if c.enter(depth); !isBlock(v) {
+	c.enter(depth)
+	if !isBlock(v) {
 		c.r.write(c.x.start, c.scalarYAML(v))
 		return
 	}
@@ -120,9 +123,11 @@ func (c *call) writeYAML(v *Value, depth int) {
 		if i > 0 {
 			c.r.write(c.x.start, newLine)
 		}
-		head, item := "- ", v.at(i)
+		head := "- "
+		item := v.at(i)
 		if v.kind == kindObject {
-			head, item = c.scalarYAML(Text(v.obj.keys[i]))+": ", v.obj.get(v.obj.keys[i])
+			head = c.scalarYAML(Text(v.obj.keys[i])) + ": "
+			item = v.obj.get(v.obj.keys[i])
 			if isBlock(item) {
 				head = strings.TrimSuffix(head, " ") + newLine + "  "
 			}
@@ -147,7 +152,8 @@ func (c *call) entries() *Value {
 }
 
 func (c *call) toObject() *Value {
-	items, o := c.items(), NewObject()
+	items := c.items()
+	o := NewObject()
 	c.r.made(c.x.start, int64(len(items)))
 	for i, item := range items {
 		if item == nil || item.kind != kindObject || item.obj.get("key") == nil || !item.obj.get("key").isText() {
@@ -167,7 +173,8 @@ func (c *call) merge(base, over *Value, depth int) *Value {
 		o.Set(key, base.obj.get(key))
 	}
 	for _, key := range over.keys() {
-		old, value := o.get(key), over.obj.get(key)
+		old := o.get(key)
+		value := over.obj.get(key)
 		if old != nil && value != nil && old.kind == kindObject && value.kind == kindObject {
 			value = c.merge(old, value, depth+1)
 		}
@@ -182,7 +189,8 @@ func (c *call) unique() *Value {
 	for _, item := range c.items() {
 		if text := c.json(item); !seen[text] {
 			c.r.made(c.x.start, 1)
-			seen[text], items = true, append(items, item)
+			seen[text] = true
+			items = append(items, item)
 		}
 	}
 	return List(items...)
@@ -205,12 +213,15 @@ func (c *call) flatten(to []*Value, list *Value, depth int) []*Value {
 
 // versionAtLeast compares the numbers of two versions from the left. A missing number counts as 0.
 func (c *call) versionAtLeast() *Value {
-	have, least := c.version(c.text()), c.version(c.textArg(0))
+	have := c.version(c.text())
+	least := c.version(c.textArg(0))
 	for have != "" || least != "" {
 		var a, b string
 		a, have, _ = strings.Cut(have, ".")
 		b, least, _ = strings.Cut(least, ".")
-		if a, b = strings.TrimLeft(a, "0"), strings.TrimLeft(b, "0"); a != b {
+		a = strings.TrimLeft(a, "0")
+		b = strings.TrimLeft(b, "0")
+		if a != b {
 			return Bool(len(a) > len(b) || len(a) == len(b) && a > b)
 		}
 	}

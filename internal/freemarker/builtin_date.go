@@ -75,7 +75,8 @@ func (c *call) toDate(part datePart) *Value {
 		c.fail(BadValue, "?%s needs a pattern here, such as ?%s('yyyy-MM-dd') or ?%s.iso", c.x.name, c.x.name, c.x.name)
 	}
 	format := c.textArg(0)
-	layouts, ok := isoLayouts(part), true
+	layouts := isoLayouts(part)
+	ok := true
 	if format != "iso" && format != "xs" {
 		var layout string
 		layout, ok = javaLayout(format)

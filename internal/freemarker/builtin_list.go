@@ -49,7 +49,8 @@ func listBuiltin(name string) (builtin, bool) {
 
 // join puts items together; null items are left out.
 func (c *call) join() *Value {
-	items, sep := c.items(), c.textArg(0)
+	items := c.items()
+	sep := c.textArg(0)
 	var b strings.Builder
 	for i, v := range items {
 		if v == nil {
@@ -154,7 +155,9 @@ func (c *call) sorted(path []string) *Value {
 
 // find is ?seq_contains and ?seq_index_of: values of another kind are not equal to what is sought.
 func (c *call) find() *Value {
-	items, want, name := c.items(), c.r.eval(c.x.args[0]), snake(c.x.name)
+	items := c.items()
+	want := c.r.eval(c.x.args[0])
+	name := snake(c.x.name)
 	at := -1
 	same := func(v *Value) bool {
 		switch {
@@ -171,7 +174,8 @@ func (c *call) find() *Value {
 		}
 		return false
 	}
-	from, to := 0, len(items)-1
+	from := 0
+	to := len(items) - 1
 	if c.has(1) && name == "seq_last_index_of" {
 		to = min(c.intArg(1), to)
 	} else if c.has(1) {
@@ -228,7 +232,8 @@ func (c *call) fields() *Value {
 
 // chunk cuts a list into rows of n, the last filled up when there is something to fill with.
 func (c *call) chunk() *Value {
-	items, n := c.items(), c.intArg(0)
+	items := c.items()
+	n := c.intArg(0)
 	if n < 1 {
 		c.fail(BadValue, "?chunk needs a size of at least 1")
 	}

@@ -125,7 +125,8 @@ func (c *call) toText() *Value {
 func (c *call) boolText() *Value {
 	switch {
 	case c.has(1):
-		yes, no := c.textArg(0), c.textArg(1)
+		yes := c.textArg(0)
+		no := c.textArg(1)
 		if c.v.flag {
 			return Text(yes)
 		}
@@ -172,7 +173,8 @@ func (c *call) letters() *Value {
 
 // letters counts as the reference does, overflow beyond 26^6 included.
 func letters(n int32) (out []byte) {
-	reached, weight := int32(1), int32(1)
+	reached := int32(1)
+	weight := int32(1)
 	for {
 		next := weight * 26
 		if reached+next > n {

@@ -37,7 +37,8 @@ func regexBuiltin(name string) (builtin, bool) {
 // pattern compiles a string by its flags: r says that it is a regular expression, i ignores case, m and s are as in
 // Java, f is for the caller. With how "r" it is one anyhow.
 func (c *call) pattern(text, flags, how string) *regexp.Regexp {
-	mode, regex := "", how == "r"
+	mode := ""
+	regex := how == "r"
 	for _, f := range flags {
 		switch f {
 		case 'r':
@@ -77,7 +78,10 @@ func (c *call) pattern(text, flags, how string) *regexp.Regexp {
 func (c *call) room(size int) int { return max(c.r.limits.Work-c.r.work, 0)/size + 1 }
 
 func (c *call) replace() *Value {
-	s, old, with, flags := c.text(), c.textArg(0), c.textArg(1), c.textArgOr(2, "")
+	s := c.text()
+	old := c.textArg(0)
+	with := c.textArg(1)
+	flags := c.textArgOr(2, "")
 	n := -1
 	if strings.Contains(flags, "f") {
 		n = 1
@@ -168,7 +172,9 @@ func (c *call) expand(b *strings.Builder, s, with string, m []int) {
 }
 
 func (c *call) split() *Value {
-	s, sep, flags := c.text(), c.textArg(0), c.textArgOr(1, "")
+	s := c.text()
+	sep := c.textArg(0)
+	flags := c.textArgOr(1, "")
 	var parts []string
 	switch {
 	case flags == "" && sep != "":
@@ -194,13 +200,15 @@ func (c *call) split() *Value {
 
 // matches gives a value that is true when the whole text fits, and lists the parts that fit.
 func (c *call) matches() *Value {
-	s, flags := c.text(), c.textArgOr(1, "")
+	s := c.text()
+	flags := c.textArgOr(1, "")
 	re := c.pattern(c.textArg(0), flags, "r")
 	whole := c.pattern("^(?:"+c.textArg(0)+")$", flags, "r")
 	groups := func(m []string) *Value { return textList(m) }
 	out := &Value{kind: kindMatch, more: textList(nil)}
 	if m := whole.FindStringSubmatch(s); m != nil {
-		out.flag, out.more = true, groups(m)
+		out.more = groups(m)
+		out.flag = true
 	}
 	each := valueBytes * (re.NumSubexp() + 3) // with a value for each group, the whole text and the list of them
 	found := re.FindAllStringSubmatch(s, c.room(each))

@@ -91,7 +91,8 @@ func capitalize(s string) string {
 		case javaSpaceOrControl(c):
 			start = true
 		case start:
-			runes[i], start = unicode.ToUpper(c), false
+			runes[i] = unicode.ToUpper(c)
+			start = false
 		default:
 			runes[i] = unicode.ToLower(c)
 		}
@@ -101,7 +102,9 @@ func capitalize(s string) string {
 
 // pad fills up to a length; the filling of ?right_pad goes by the position in the whole text.
 func (c *call) pad() *Value {
-	s, n, fill := utf16Of(c.text()), c.intArg(0), utf16Of(c.textArgOr(1, " "))
+	s := utf16Of(c.text())
+	n := c.intArg(0)
+	fill := utf16Of(c.textArgOr(1, " "))
 	if len(fill) == 0 && n > len(s) {
 		c.fail(BadValue, "the filling of ?%s may not be empty", c.x.name)
 	}
@@ -127,7 +130,8 @@ func (c *call) pad() *Value {
 
 // indexOf searches in UTF-16 units.
 func (c *call) indexOf() *Value {
-	s, sub := utf16Of(c.text()), utf16Of(c.textArg(0))
+	s := utf16Of(c.text())
+	sub := utf16Of(c.textArg(0))
 	fits := func(i int) bool {
 		for j, u := range sub {
 			if s[i+j] != u {
@@ -162,7 +166,8 @@ func (c *call) indexOf() *Value {
 }
 
 func (c *call) substring() *Value {
-	s, from := utf16Of(c.text()), c.intArg(0)
+	s := utf16Of(c.text())
+	from := c.intArg(0)
 	to := len(s)
 	if c.has(1) {
 		to = c.intArg(1)
@@ -176,13 +181,16 @@ func (c *call) substring() *Value {
 // truncate shortens to a length, mark included: at a blank if there is one that is not far, with ?truncate_w always, with
 // ?truncate_c never.
 func (c *call) truncate() *Value {
-	s, n, mark := utf16Of(c.text()), c.intArg(0), utf16Of(c.textArgOr(1, "[...]"))
+	s := utf16Of(c.text())
+	n := c.intArg(0)
+	mark := utf16Of(c.textArgOr(1, "[...]"))
 	if n < 0 {
 		c.fail(BadValue, "the length given to ?%s is negative", c.x.name)
 	}
 	length := len(mark)
 	if c.has(2) {
-		if length = c.intArg(2); length < 0 {
+		length = c.intArg(2)
+		if length < 0 {
 			c.fail(BadValue, "the length of the mark given to ?%s is negative", c.x.name)
 		}
 	}
@@ -191,7 +199,8 @@ func (c *call) truncate() *Value {
 	}
 	t := truncation{s: s, max: n, mark: length, dots: len(mark) > 0 && dot(mark[0])}
 	last := t.skip(t.max-t.mark-1, space)
-	kept, ok := []uint16(nil), false
+	kept := []uint16(nil)
+	ok := false
 	if name := snake(c.x.name); last >= 0 && name != "truncate_c" {
 		least := 0
 		if name == "truncate" {
@@ -242,13 +251,15 @@ func (t truncation) letter(last int) []uint16 {
 		last-- // the blank needs a place
 	}
 	for {
-		if last = t.skip(last, space); last < 0 {
+		last = t.skip(last, space)
+		if last < 0 {
 			return nil
 		}
 		if !t.dots || !dot(t.s[last]) || t.wordEnds(last) {
 			break
 		}
-		if last = t.skip(last, dot); last < 0 {
+		last = t.skip(last, dot)
+		if last < 0 {
 			return nil
 		}
 	}
@@ -271,7 +282,8 @@ func partBuiltin(name string) (builtin, bool) {
 		return builtin{min: 1, max: 3, fn: (*call).ensureStart}, true
 	case "ensure_ends_with":
 		return builtin{min: 1, max: 1, fn: func(c *call) *Value {
-			s, end := c.text(), c.textArg(0)
+			s := c.text()
+			end := c.textArg(0)
 			if strings.HasSuffix(s, end) {
 				return Text(s)
 			}
@@ -283,7 +295,8 @@ func partBuiltin(name string) (builtin, bool) {
 
 // keep is ?keep_before and its kin; without the separator the text stays, or nothing does.
 func (c *call) keep() *Value {
-	s, name := c.text(), snake(c.x.name)
+	s := c.text()
+	name := snake(c.x.name)
 	var at []int
 	if c.has(1) {
 		re := c.pattern(c.textArg(0), c.textArg(1), "keep")
@@ -293,7 +306,8 @@ func (c *call) keep() *Value {
 			at = m[2:4]
 		}
 	} else {
-		sep, i := c.textArg(0), 0
+		sep := c.textArg(0)
+		i := 0
 		if strings.HasSuffix(name, "_last") {
 			i = strings.LastIndex(s, sep)
 		} else {
@@ -321,7 +335,8 @@ func last(re *regexp.Regexp) *regexp.Regexp {
 }
 
 func (c *call) ensureStart() *Value {
-	s, start := c.text(), c.textArg(0)
+	s := c.text()
+	start := c.textArg(0)
 	if !c.has(1) {
 		if strings.HasPrefix(s, start) {
 			return Text(s)

@@ -27,7 +27,9 @@ func collationKey(s string) []int {
 		if unicode.IsUpper(base) {
 			upper = 1
 		}
-		first, second, third = append(first, weight), append(second, accent), append(third, upper)
+		first = append(first, weight)
+		second = append(second, accent)
+		third = append(third, upper)
 	}
 	key := append(first, -1)
 	key = append(append(key, second...), -1)

@@ -106,7 +106,8 @@ func dateNumber(c byte, t time.Time) (int, bool) {
 	week := (t.YearDay()-1+int(first.Weekday()))/7 + 1
 	year := t.Year()
 	if next := first.AddDate(1, 0, 0); t.AddDate(0, 0, 6-int(t.Weekday())).Year() > year && next.Weekday() != time.Sunday {
-		week, year = 1, year+1
+		week = 1
+		year = year + 1
 	}
 	switch c {
 	case 'y':

@@ -47,7 +47,8 @@ func pow10(n int) *big.Int {
 
 // parseDecimal reads [+-]digits[.digits][e[+-]digits]; strict about digits on both sides of the point.
 func parseDecimal(s string) (decimal, error) {
-	mantissa, exponent := s, 0
+	mantissa := s
+	exponent := 0
 	if i := strings.IndexAny(s, "eE"); i >= 0 {
 		mantissa = s[:i]
 		e := strings.TrimPrefix(s[i+1:], "+")
@@ -66,9 +67,11 @@ func parseDecimal(s string) (decimal, error) {
 			exponent = -exponent
 		}
 	}
-	sign, rest := "", mantissa
+	sign := ""
+	rest := mantissa
 	if strings.HasPrefix(rest, "+") || strings.HasPrefix(rest, "-") {
-		sign, rest = rest[:1], rest[1:]
+		sign = rest[:1]
+		rest = rest[1:]
 	}
 	whole, frac, dotted := strings.Cut(rest, ".")
 	if !allDigits(whole) || dotted && !allDigits(frac) {
@@ -107,7 +110,8 @@ func (d decimal) tooLong() bool {
 }
 
 func align(a, b decimal) (*big.Int, *big.Int, int) {
-	x, y := a.big(), b.big()
+	x := a.big()
+	y := b.big()
 	switch {
 	case a.scale < b.scale:
 		return new(big.Int).Mul(x, pow10(b.scale-a.scale)), y, b.scale

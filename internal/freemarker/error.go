@@ -58,11 +58,13 @@ type source struct {
 // position turns a byte offset into line and column, both from 1.
 func (s *source) position(at int) (line, column int) {
 	at = min(max(at, 0), len(s.text))
-	line, column = 1, 1
+	line = 1
+	column = 1
 	for i, c := range s.text[:at] {
 		switch {
 		case c == '\n', c == '\r' && (i+1 >= len(s.text) || s.text[i+1] != '\n'):
-			line, column = line+1, 1
+			line = line + 1
+			column = 1
 		case c == '\t':
 			column += 8 - (column-1)%8
 		case c > 0xFFFF:

@@ -141,19 +141,24 @@ func (x *rangeExpr) eval(r *renderer) *Value {
 	g := &numberRange{from: from, step: 1}
 	v := &Value{kind: kindList, rng: g}
 	if x.to == nil {
-		g.open, g.fits = true, true
+		g.open = true
+		g.fits = true
 		return v
 	}
 	to := r.whole(x.to)
 	switch x.op {
 	case "..*":
 		g.fits = true
-		if g.size = to; to < 0 {
-			g.size, g.step = -to, -1
+		g.size = to
+		if to < 0 {
+			g.size = -to
+			g.step = -1
 		}
 	default:
-		if g.size = to - from; g.size < 0 {
-			g.size, g.step = -g.size, -1
+		g.size = to - from
+		if g.size < 0 {
+			g.size = -g.size
+			g.step = -1
 		}
 		if x.op == ".." {
 			g.size++
@@ -214,7 +219,8 @@ func (x *member) eval(r *renderer) *Value {
 }
 
 func (x *indexExpr) eval(r *renderer) *Value {
-	of, index := r.need(x.of), r.need(x.index)
+	of := r.need(x.of)
+	index := r.need(x.index)
 	switch {
 	case index.rng != nil:
 		return r.slice(x, of, index.rng)

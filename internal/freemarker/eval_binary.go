@@ -11,7 +11,8 @@ func utf16Of(s string) []uint16 { return utf16.Encode([]rune(s)) }
 // utf16Length is the length of s in UTF-16 units.
 func utf16Length(s string) (n int) {
 	for _, c := range s {
-		if n++; c > 0xFFFF {
+		n++
+		if c > 0xFFFF {
 			n++
 		}
 	}
@@ -30,7 +31,8 @@ func fromUTF16(u []uint16) string {
 			if i+1 < len(u) {
 				next = rune(u[i+1])
 			}
-			if c = utf16.DecodeRune(c, next); c == unicode.ReplacementChar {
+			c = utf16.DecodeRune(c, next)
+			if c == unicode.ReplacementChar {
 				c = '?'
 			} else {
 				i++
@@ -73,7 +75,8 @@ func (r *renderer) arithmetic(x *binaryExpr, a, b *Value) *Value {
 	case a.kind == kindObject && b.isObject(), a.isObject() && b.kind == kindObject:
 		return r.joinObjects(x, a, b)
 	}
-	s, t := r.text(x.a, a), r.text(x.b, b)
+	s := r.text(x.a, a)
+	t := r.text(x.b, b)
 	r.charge(x.start, len(s)+len(t))
 	return Text(s + t)
 }
@@ -100,7 +103,9 @@ func (r *renderer) calculate(x *binaryExpr, a, b decimal) *Value {
 		}
 		d = a.quo(b)
 	case "%":
-		a, b = a.wrap(64), b.wrap(64) // as Java does, which takes them for 64 bits
+		// As Java does, which takes them for 64 bits.
+		a = a.wrap(64)
+		b = b.wrap(64)
 		if b.whole().Sign() == 0 {
 			r.fail(x, BadValue, "division by zero: %s", r.code(x))
 		}
@@ -153,7 +158,8 @@ func (r *renderer) compare(x *binaryExpr, a, b *Value) bool {
 	case a.kind == kindNumber && b.kind == kindNumber:
 		order = a.num.cmp(b.num)
 	case a.kind == kindDate && b.kind == kindDate:
-		da, db := a.more.(date), b.more.(date)
+		da := a.more.(date)
+		db := b.more.(date)
 		if da.part != db.part {
 			r.fail(x, Type, "a date, a time and a date with time do not compare with one another: %s", r.code(x))
 		}

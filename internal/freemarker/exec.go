@@ -270,11 +270,13 @@ func (n *settingNode) exec(r *renderer) signal {
 		yes, no, ok := strings.Cut(v.text, ",")
 		switch {
 		case v.text == "c":
-			yes, no = "true", "false"
+			yes = "true"
+			no = "false"
 		case !ok || yes == "" && no == "":
 			bad("a boolean format is two strings with a comma between, such as \"yes,no\", or \"c\"")
 		}
-		r.format.yes, r.format.no = yes, no
+		r.format.yes = yes
+		r.format.no = no
 	case "locale":
 		if v.text != "en" && v.text != "en_US" {
 			bad("the locale is always en_US")
@@ -315,7 +317,8 @@ func (r *renderer) try(body []node) (text string, s signal, failed *Error) {
 				panic(p)
 			}
 			r.restore(c)
-			text, failed = "", e
+			text = ""
+			failed = e
 		}
 	}()
 	text, s = r.capture(body)

@@ -34,11 +34,14 @@ func (n *callNode) exec(r *renderer) signal {
 	r.called(n.start)
 	f := &frame{macro: m, call: n, scope: r.scope, caller: r.frame, locals: NewObject()}
 	r.bind(n, f)
-	scopeBefore, frameBefore := r.scope, r.frame
-	r.frame, r.scope = f, &scope{frame: f}
+	scopeBefore := r.scope
+	frameBefore := r.frame
+	r.frame = f
+	r.scope = &scope{frame: f}
 	r.defaults(n.start, f)
 	r.exec(m.body)
-	r.scope, r.frame = scopeBefore, frameBefore
+	r.scope = scopeBefore
+	r.frame = frameBefore
 	r.calls--
 	return sigNone
 }
@@ -137,7 +140,8 @@ func (n *nestedNode) exec(r *renderer) signal {
 		values = append(values, r.eval(a))
 	}
 	scopeBefore := r.scope
-	r.frame, r.scope = f.caller, f.scope
+	r.frame = f.caller
+	r.scope = f.scope
 	for i, name := range f.call.vars {
 		if i < len(values) {
 			r.push(name, values[i])
@@ -146,7 +150,8 @@ func (n *nestedNode) exec(r *renderer) signal {
 		}
 	}
 	s := r.exec(f.call.body)
-	r.scope, r.frame = scopeBefore, f
+	r.scope = scopeBefore
+	r.frame = f
 	r.calls--
 	return s
 }
@@ -169,11 +174,13 @@ func (x *callExpr) eval(r *renderer) *Value {
 	f := &frame{macro: m, scope: r.scope, caller: r.frame, locals: NewObject()}
 	r.positional(x.place, f, x.args)
 	before := r.checkpoint()
-	r.frame, r.scope = f, &scope{frame: f}
+	r.frame = f
+	r.scope = &scope{frame: f}
 	r.defaults(x.start, f)
 	r.result = nil
 	_, s := r.capture(m.body)
-	r.scope, r.frame = before.scope, before.frame
+	r.scope = before.scope
+	r.frame = before.frame
 	r.calls--
 	result := r.result
 	r.result = nil

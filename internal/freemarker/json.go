@@ -22,7 +22,8 @@ const (
 
 // JSONMemory returns about how many bytes DecodeJSON takes for a document: short values take far more than their text.
 func JSONMemory(data []byte) int {
-	values, quoted := 1, false
+	values := 1
+	quoted := false
 	for i := 0; i < len(data) && (data[0] == '[' || data[0] == '{'); i++ {
 		switch c := data[i]; {
 		case c == '"':

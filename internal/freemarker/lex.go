@@ -199,7 +199,8 @@ func (l *lexer) tag(rest string) *piece {
 	p := l.piece(piece{kind: pieceOpen, start: l.pos})
 	skip := 2
 	if rest[1] == '/' {
-		p.kind, skip = pieceClose, 3
+		p.kind = pieceClose
+		skip = 3
 	}
 	n := skip
 	for n < len(rest) && (rest[n] >= 'a' && rest[n] <= 'z' || rest[n] >= 'A' && rest[n] <= 'Z' || rest[n] == '_') {
@@ -247,7 +248,8 @@ func (l *lexer) verbatim(open *piece) bool {
 			continue
 		}
 		if open.name == "comment" {
-			open.kind, open.end = pieceComment, end+1
+			open.kind = pieceComment
+			open.end = end + 1
 			l.pieces = append(l.pieces, open)
 		} else {
 			l.pieces = append(l.pieces, l.piece(piece{kind: pieceText, start: from, end: at, text: l.text[from:at], from: open.start, to: end + 1}))

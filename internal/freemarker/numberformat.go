@@ -61,7 +61,8 @@ func cutQuoted(s string, sep byte) (before, after string, found bool) {
 // affixes splits a pattern into what stands before the digits, the digits, and what stands behind.
 func (p *pattern) affixes(s string, prefix, suffix *string) (body string, err error) {
 	var out [3]strings.Builder
-	part, quoted := 0, false
+	part := 0
+	quoted := false
 	for i, c := range s {
 		isDigit := !quoted && strings.ContainsRune("#0,.", c)
 		switch {
@@ -93,7 +94,8 @@ func (p *pattern) affixes(s string, prefix, suffix *string) (body string, err er
 		}
 		out[part].WriteRune(c)
 	}
-	*prefix, *suffix = out[0].String(), out[2].String()
+	*prefix = out[0].String()
+	*suffix = out[2].String()
 	return out[1].String(), nil
 }
 

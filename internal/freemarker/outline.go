@@ -78,7 +78,8 @@ func (e *element) leafAfter() *element {
 }
 
 func (e *element) add(c *element) {
-	c.parent, c.index = e, len(e.children)
+	c.parent = e
+	c.index = len(e.children)
 	e.children = append(e.children, c)
 }
 
@@ -136,7 +137,8 @@ func (b *outliner) file() *element {
 
 // block reads into e up to a closing tag or a clause, which it leaves, and gives the line of the last thing read, or other.
 func (b *outliner) block(e *element, other ...int) int {
-	if b.depth++; b.depth > maxNesting {
+	b.depth++
+	if b.depth > maxNesting {
 		b.bad = true
 	}
 	for ; b.i < len(b.pieces) && !b.bad; b.i++ {
@@ -169,11 +171,13 @@ func (b *outliner) leaf(x *piece) *element {
 		if b.stripText && b.depth == 1 && x.to == 0 {
 			return nil
 		}
-		e.kind, e.piece = elText, x
+		e.kind = elText
+		e.piece = x
 		from := x.start
 		if x.to > 0 { // the text of a <#noparse> stands where its tags do
 			from = x.from
-			e.begin, e.end = b.lines.line(from), b.lines.line(x.to-1)
+			e.begin = b.lines.line(from)
+			e.end = b.lines.line(x.to - 1)
 		}
 		e.col1 = b.lines[e.begin-1] == from && (x.to > 0 || x.text == "" || x.text[0] != '\t')
 	case pieceInterp, pieceNumber:
@@ -224,7 +228,10 @@ func (b *outliner) tag(x *piece) *element {
 	}
 	switch x.name {
 	case "t", "lt", "rt", "nt":
-		e.kind, e.left, e.right, b.trims = elTrim, x.name == "t" || x.name == "lt", x.name == "t" || x.name == "rt", true
+		e.kind = elTrim
+		e.left = x.name == "t" || x.name == "lt"
+		e.right = x.name == "t" || x.name == "rt"
+		b.trims = true
 	case "setting":
 		e.kind = elSetting
 	case "macro", "function":
@@ -346,7 +353,8 @@ func (b *outliner) assign(e *element, x *piece) {
 		return
 	}
 	e.kind = elAssign
-	depth, from := 0, 0
+	depth := 0
+	from := 0
 	add := func(to int) {
 		if from < to {
 			e.add(b.element(element{begin: b.lines.line(x.tokens[from].start), end: b.lines.line(max(x.tokens[to-1].end-1, 0))}))

@@ -296,7 +296,8 @@ func (e *exprParser) loopNames() loopVars {
 	v := loopVars{first: e.name("a name")}
 	if e.accept(",") {
 		at := e.peek().start
-		if v.second = e.name("a name"); v.second == v.first {
+		v.second = e.name("a name")
+		if v.second == v.first {
 			e.failAt(at, "the two names of a loop must differ")
 		}
 	}
@@ -363,11 +364,20 @@ func (p *parser) jump(x *piece) node {
 
 // isolated reads a macro's body: loops and switches outside it are out of reach.
 func (p *parser) isolated(m *macroNode, x *piece) []node {
-	inList, inSwitch, outer, escapes := p.inList, p.inSwitch, p.macro, p.escapes
-	p.inList, p.inSwitch, p.macro = 0, 0, m
+	inList := p.inList
+	inSwitch := p.inSwitch
+	outer := p.macro
+	escapes := p.escapes
+	p.inList = 0
+	p.inSwitch = 0
+	p.macro = m
 	loops := p.loops
 	p.loops = slices.Clone([]string{""})
 	body := p.block(x)
-	p.loops, p.inList, p.inSwitch, p.macro, p.escapes = loops, inList, inSwitch, outer, escapes
+	p.loops = loops
+	p.inList = inList
+	p.inSwitch = inSwitch
+	p.macro = outer
+	p.escapes = escapes
 	return body
 }

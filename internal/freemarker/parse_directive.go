@@ -79,7 +79,8 @@ func (p *parser) switchTag(x *piece) node {
 			e.end()
 		} else {
 			p.bare(tag)
-			if defaults++; defaults > 1 {
+			defaults++
+			if defaults > 1 {
 				p.fail(tag.start, "a #switch has only one #default")
 			}
 		}
@@ -170,7 +171,8 @@ func (p *parser) returnTag(x *piece) node {
 
 func (p *parser) call(x *piece) node {
 	e := p.exprs(x)
-	e.narrow, e.tight = true, true
+	e.narrow = true
+	e.tight = true
 	n := &callNode{place: place{x.start, x.end}}
 	n.macro = e.unary()
 	e.tight = false
@@ -203,9 +205,11 @@ func (p *parser) call(x *piece) node {
 		return n
 	}
 	n.block = true
-	inList, inSwitch := p.inList, p.inSwitch
+	inList := p.inList
+	inSwitch := p.inSwitch
 	n.body = p.block(x)
-	p.inList, p.inSwitch = inList, inSwitch
+	p.inList = inList
+	p.inSwitch = inSwitch
 	p.closeCall(x, n)
 	return n
 }

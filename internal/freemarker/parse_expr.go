@@ -283,10 +283,13 @@ func (e *exprParser) postfix(x expr) expr {
 
 // inner reads an expression inside brackets, where blanks do not end it.
 func (e *exprParser) inner() expr {
-	narrow, tight := e.narrow, e.tight
-	e.narrow, e.tight = false, false
+	narrow := e.narrow
+	tight := e.tight
+	e.narrow = false
+	e.tight = false
 	x := e.expression()
-	e.narrow, e.tight = narrow, tight
+	e.narrow = narrow
+	e.tight = tight
 	return x
 }
 
@@ -305,8 +308,10 @@ func (e *exprParser) defaulted(x expr) expr {
 
 // args reads arguments up to the closing bracket, which it takes.
 func (e *exprParser) args(lambdas bool) []expr {
-	narrow, tight := e.narrow, e.tight
-	e.narrow, e.tight = false, false
+	narrow := e.narrow
+	tight := e.tight
+	e.narrow = false
+	e.tight = false
 	var args []expr
 	for !e.accept(")") {
 		if len(args) > 0 {
@@ -321,13 +326,15 @@ func (e *exprParser) args(lambdas bool) []expr {
 			e.unexpected("\",\" or \")\"")
 		}
 	}
-	e.narrow, e.tight = narrow, tight
+	e.narrow = narrow
+	e.tight = tight
 	return args
 }
 
 // lambdaOr reads x -> body, (x) -> body, or an expression.
 func (e *exprParser) lambdaOr() expr {
-	j, parens := e.i, e.isOp("(")
+	parens := e.isOp("(")
+	j := e.i
 	if parens {
 		j++
 	}
@@ -338,7 +345,8 @@ func (e *exprParser) lambdaOr() expr {
 	if arrow >= len(e.toks) || e.toks[j].kind != tokName || e.toks[arrow].kind != tokOp || e.toks[arrow].text != "->" {
 		return e.expression()
 	}
-	start, name := e.peek().start, e.toks[j].text
+	start := e.peek().start
+	name := e.toks[j].text
 	e.i = arrow + 1
 	body := e.expression()
 	return &lambda{place: place{start, e.lastEnd()}, name: name, body: body}
@@ -380,10 +388,12 @@ func (e *exprParser) builtin(of expr) expr {
 			e.unexpected("the name of a format")
 		}
 		e.take()
-		b.args, b.byKey = []expr{&literal{place{n.start, n.end}, Text(n.text)}}, true
+		b.args = []expr{&literal{place{n.start, n.end}, Text(n.text)}}
+		b.byKey = true
 	case follows && spec.keyed && next.text == "[":
 		e.take()
-		b.args, b.byKey = []expr{e.inner()}, true
+		b.args = []expr{e.inner()}
+		b.byKey = true
 		e.expect("]")
 	case spec.min > 0:
 		e.failAt(t.start, "?%s needs an argument in brackets", t.text)

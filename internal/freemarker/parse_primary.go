@@ -65,8 +65,10 @@ func (e *exprParser) special() expr {
 
 func (e *exprParser) listLiteral() expr {
 	start := e.take().start
-	narrow, tight := e.narrow, e.tight
-	e.narrow, e.tight = false, false
+	narrow := e.narrow
+	tight := e.tight
+	e.narrow = false
+	e.tight = false
 	x := &listLiteral{}
 	for !e.accept("]") {
 		if len(x.items) > 0 {
@@ -77,15 +79,18 @@ func (e *exprParser) listLiteral() expr {
 			e.unexpected("\",\" or \"]\"")
 		}
 	}
-	e.narrow, e.tight = narrow, tight
+	e.narrow = narrow
+	e.tight = tight
 	x.place = place{start, e.lastEnd()}
 	return x
 }
 
 func (e *exprParser) objectLiteral() expr {
 	start := e.take().start
-	narrow, tight := e.narrow, e.tight
-	e.narrow, e.tight = false, false
+	narrow := e.narrow
+	tight := e.tight
+	e.narrow = false
+	e.tight = false
 	x := &objectLiteral{}
 	for !e.accept("}") {
 		if len(x.keys) > 0 {
@@ -97,7 +102,8 @@ func (e *exprParser) objectLiteral() expr {
 		}
 		x.values = append(x.values, e.expression())
 	}
-	e.narrow, e.tight = narrow, tight
+	e.narrow = narrow
+	e.tight = tight
 	x.place = place{start, e.lastEnd()}
 	return x
 }
@@ -118,7 +124,9 @@ func (p *parser) textLiteral(t *token) expr {
 // textParts cuts a quoted text at its interpolations. Their expressions have places of their own, unless escapes in the
 // text have moved them; then they are placed where the text begins.
 func (p *parser) textParts(t *token) (parts []expr, plain bool) {
-	text, at, braces := t.text, t.start, t.braces
+	text := t.text
+	at := t.start
+	braces := t.braces
 	fixed := at
 	if t.end-t.start == len(t.text)+2 {
 		fixed = -1

@@ -262,5 +262,10 @@ func (r *renderer) checkpoint() checkpoint {
 }
 
 func (r *renderer) restore(c checkpoint) {
-	r.scope, r.frame, r.out, r.calls, r.depth, r.t = c.scope, c.frame, c.out, c.calls, c.depth, c.t
+	r.scope = c.scope
+	r.frame = c.frame
+	r.out = c.out
+	r.calls = c.calls
+	r.depth = c.depth
+	r.t = c.t
 }

@@ -44,7 +44,8 @@ func (s *stripper) clean(e *element) *element {
 	}
 	for i, c := range e.children {
 		c = s.clean(c)
-		c.parent, c.index = e, i
+		c.parent = e
+		c.index = i
 		e.children[i] = c
 	}
 	kept := e.children[:0]
@@ -76,11 +77,13 @@ func (s *stripper) run(e *element) {
 	if p.text == "" {
 		return
 	}
-	left, right := s.trimLeftOf(e), s.trimRightOf(e)
+	left := s.trimLeftOf(e)
+	right := s.trimRightOf(e)
 	if !s.on || p.text == "" || e.atTop() && e.sibling(-1) == nil {
 		return
 	}
-	head, tail := 0, 0
+	head := 0
+	tail := 0
 	if !left {
 		tail = s.tailToStrip(e)
 	}
@@ -152,7 +155,8 @@ func (s *stripper) tailToStrip(e *element) int {
 }
 
 func (s *stripper) step(e *element) {
-	if s.steps++; s.steps > maxStripSteps {
+	s.steps++
+	if s.steps > maxStripSteps {
 		panic(s.src.errorAt(e.piece.start, ParsePhase, Limit, "the line holds too many tags beside one that trims it; break it up"))
 	}
 }
@@ -263,7 +267,8 @@ func (s *stripper) trimRightOf(e *element) (found bool) {
 		if n == 0 {
 			return false
 		}
-		first, rest := p.text[:n], p.text[n:]
+		first := p.text[:n]
+		rest := p.text[n:]
 		if allBlank(first) {
 			p.text = rest
 			e.begin++ // the run is on another line now

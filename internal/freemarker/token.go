@@ -181,7 +181,8 @@ func (l *exprLexer) next() token {
 	}
 	t := l.scan()
 	t.spaced = spaced
-	t.start, t.end = l.at(start), l.at(l.pos)
+	t.start = l.at(start)
+	t.end = l.at(l.pos)
 	return t
 }
 
@@ -292,7 +293,8 @@ func (l *exprLexer) name() token {
 }
 
 func (l *exprLexer) quoted(raw bool) token {
-	start, q := l.pos, l.text[l.pos]
+	start := l.pos
+	q := l.text[l.pos]
 	kind := tokText
 	if raw {
 		kind = tokRaw

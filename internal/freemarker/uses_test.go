@@ -63,7 +63,8 @@ func TestUsesLeaveNothingOut(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		u, less := tmpl.Uses(), NewObject()
+		u := tmpl.Uses()
+		less := NewObject()
 		for _, k := range v.obj.keys {
 			if u.Reads(k) {
 				less.Set(k, v.obj.get(k))

@@ -64,13 +64,15 @@ func probe(addr string) error {
 
 // searchRange returns the ports to try: those below the ephemeral range, or those above it if it starts too low.
 func searchRange() (first, size int) {
-	from, to := ephemeral, 60999
+	from := ephemeral
+	to := 60999
 	if b, err := os.ReadFile(rangeFile); err == nil {
 		if f := strings.Fields(string(b)); len(f) == 2 {
 			a, errA := strconv.Atoi(f[0])
 			z, errZ := strconv.Atoi(f[1])
 			if errA == nil && errZ == nil {
-				from, to = a, z
+				from = a
+				to = z
 			}
 		}
 	}

@@ -35,7 +35,8 @@ func TestFloorDelaysCollectionsOfASmallHeapOnly(t *testing.T) {
 	poll.Until(t, "a large heap may only double", func() bool { goal, live := collect(); return goal < live*21/10 })
 	runtime.KeepAlive(large)
 	poll.Until(t, "the heap is small again", atFloor)
-	if release(); atFloor() {
+	release()
+	if atFloor() {
 		t.Error("the floor holds after its release")
 	}
 	t.Setenv("GOGC", "100")

@@ -79,7 +79,8 @@ func (m Mask) hides(text string) bool {
 
 // CheckMasked is Check for a value with masks. It accepts what these may make valid.
 func (c *Checker) CheckMasked(s *Schema, value json.RawMessage, mask Mask) error {
-	if c.work += s.size * (len(value) + compileWork); c.work > maxWork {
+	c.work += s.size * (len(value) + compileWork)
+	if c.work > maxWork {
 		return errors.New("checking it would take too long: simplify the schema, or send fewer or smaller values at once")
 	}
 	return s.check(value, mask)

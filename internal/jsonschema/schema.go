@@ -225,7 +225,8 @@ func (s *Schema) check(value json.RawMessage, mask Mask) error {
 	}
 	at := leaf(invalid)
 	if mask.Text != "" && bytes.Contains(value, []byte(mask.Text)) {
-		if at = certainLeaf(invalid, v, mask); at == nil {
+		at = certainLeaf(invalid, v, mask)
+		if at == nil {
 			return nil
 		}
 	}

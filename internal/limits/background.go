@@ -32,12 +32,14 @@ func (b *Background) Do(party string, work func() error) error {
 		return work()
 	}
 	if b.results == nil {
-		b.results, b.slots = map[string]chan error{}, make(chan struct{}, maxBackground)
+		b.results = map[string]chan error{}
+		b.slots = make(chan struct{}, maxBackground)
 	}
 	if result := b.results[party]; result != nil {
 		select {
 		case err := <-result:
-			if delete(b.results, party); err != nil {
+			delete(b.results, party)
+			if err != nil {
 				return err
 			}
 		case <-time.After(pendingFor):

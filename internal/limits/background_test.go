@@ -12,7 +12,8 @@ import (
 func TestSlowWorkGoesOnInTheBackgroundAndItsErrorIsReturnedLater(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var b limits.Background
-		end, runs := make(chan error), 0
+		end := make(chan error)
+		runs := 0
 		count := func() error { runs++; return nil }
 		expect := func(party string, work func() error, want error, wantRuns int) {
 			t.Helper()

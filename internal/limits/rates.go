@@ -38,7 +38,8 @@ func (r *Rates) Take(name string, n int) (wait time.Duration) {
 	}
 	now := time.Now()
 	taken := l.ReserveN(now, min(n, r.burst))
-	if wait = taken.DelayFrom(now); wait > 0 {
+	wait = taken.DelayFrom(now)
+	if wait > 0 {
 		taken.CancelAt(now)
 	}
 	return wait

@@ -57,7 +57,8 @@ func (s *Shares) add(n int, path []string) {
 	s.left -= n
 	for i, name := range path {
 		at := node{i, name}
-		if s.used[at] += n; s.used[at] == 0 {
+		s.used[at] += n
+		if s.used[at] == 0 {
 			delete(s.used, at)
 		}
 	}

@@ -34,7 +34,8 @@ func Cost(text string, limit int) (int, error) {
 	if err != nil {
 		return 0, err
 	}
-	if cost += instructions(re, limit); cost > limit {
+	cost += instructions(re, limit)
+	if cost > limit {
 		return 0, ErrTooLarge
 	}
 	return cost, nil
@@ -63,7 +64,8 @@ func parseCost(text string) int {
 			high, _ := nextRune(rest)
 			cost += int(max(min(high, lastFoldedRune)-previous, 0)) / foldsPerUnit
 		}
-		previous, text = r, rest
+		previous = r
+		text = rest
 	}
 	return cost
 }

@@ -24,7 +24,8 @@ func TestWaitEndsOnSuccessLimitOrPermanentError(t *testing.T) {
 		"permanent":       {func(int) (bool, error) { return false, poll.Permanent(broken) }, "waiting for it: broken", 0},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			began, tries := time.Now(), 0
+			began := time.Now()
+			tries := 0
 			err := poll.Wait(t.Context(), "it", time.Minute, func(context.Context) (bool, error) { tries++; return c.cond(tries) })
 			_, last := c.cond(tries)
 			if fmt.Sprint(err) != c.want || time.Since(began) != c.took || errors.Is(err, broken) != (last != nil) {

@@ -139,7 +139,8 @@ func (p *parser) alternatives() (Node, error) {
 		all = append(all, node)
 		switch {
 		case p.keyword("or"), p.keyword("||"):
-			either, all = append(either, all), nil
+			either = append(either, all)
+			all = nil
 		case p.keyword("and"), p.keyword("&&"):
 		case p.rest != "" && p.rest[0] != ')':
 		case either == nil:
@@ -151,7 +152,8 @@ func (p *parser) alternatives() (Node, error) {
 }
 
 func (p *parser) operand() (Node, error) {
-	if p.terms++; p.terms > maxTerms {
+	p.terms++
+	if p.terms > maxTerms {
 		return nil, fmt.Errorf("there are more than %d terms: give several values of one key as key:a,b", maxTerms)
 	}
 	switch {
@@ -216,7 +218,10 @@ func (p *parser) term() (Node, error) {
 		ahead := *p
 		if name, err := ahead.word(",<>=!"); err == nil && name.Text != "" && !strings.Contains(key.Text, ".") {
 			if second, not := ahead.operator(); second != "" {
-				*p, key.Text, operator, negated = ahead, key.Text+"."+name.Text, second, not
+				*p = ahead
+				key.Text = key.Text + "." + name.Text
+				operator = second
+				negated = not
 			}
 		}
 	}
@@ -235,7 +240,8 @@ func (p *parser) operator() (operator Operator, negated bool) {
 			return operator, false
 		}
 	}
-	if negated = p.take("!="); negated || p.take("==") || p.take("=") || colon {
+	negated = p.take("!=")
+	if negated || p.take("==") || p.take("=") || colon {
 		return Equal, negated
 	}
 	return "", false
@@ -261,13 +267,15 @@ func (p *parser) values(key string) ([]Value, error) {
 func (p *parser) word(stops string) (Value, error) {
 	var text []byte
 	var quote byte
-	pattern, ends := false, spaces+")"+stops
+	pattern := false
+	ends := spaces + ")" + stops
 	for ; p.rest != "" && (quote != 0 || strings.IndexByte(ends, p.rest[0]) < 0); p.rest = p.rest[1:] {
 		switch c := p.rest[0]; {
 		case quote == 0 && (c == '"' || c == '\'' && len(text) == 0):
 			quote = c
 		case quote == 0:
-			text, pattern = append(text, c), pattern || c == '*' || c == '?'
+			text = append(text, c)
+			pattern = pattern || c == '*' || c == '?'
 		case c == quote:
 			quote = 0
 		case c == '\\' && len(p.rest) > 1:
@@ -297,14 +305,19 @@ func Match(pattern, text string) bool {
 			return true
 		case strings.HasPrefix(pattern, "*"):
 			pattern = pattern[1:]
-			afterStar, retry, starred = pattern, text, true
+			afterStar = pattern
+			retry = text
+			starred = true
 		case strings.HasPrefix(pattern, "?"):
-			pattern, text = pattern[1:], skipRune(text)
+			pattern = pattern[1:]
+			text = skipRune(text)
 		case pattern != "" && pattern[0] == text[0]:
-			pattern, text = pattern[1:], text[1:]
+			pattern = pattern[1:]
+			text = text[1:]
 		case starred:
 			retry = skipRune(retry)
-			pattern, text = afterStar, retry
+			pattern = afterStar
+			text = retry
 		default:
 			return false
 		}

@@ -18,7 +18,8 @@ func Nearest(word string, known []string) (nearest string) {
 	most := 1 + len(word)/4
 	for _, k := range known {
 		if d := editDistance(strings.ToLower(word), strings.ToLower(k)); d <= most {
-			nearest, most = k, d-1
+			nearest = k
+			most = d - 1
 		}
 	}
 	return nearest
@@ -26,7 +27,8 @@ func Nearest(word string, known []string) (nearest string) {
 
 // editDistance counts the letters that are missing, added, changed or swapped.
 func editDistance(a, b string) int {
-	before, last := make([]int, len(b)+1), make([]int, len(b)+1)
+	before := make([]int, len(b)+1)
+	last := make([]int, len(b)+1)
 	for j := range last {
 		last[j] = j
 	}
@@ -43,7 +45,8 @@ func editDistance(a, b string) int {
 				now[j+1] = min(now[j+1], before[j-1]+1)
 			}
 		}
-		before, last = last, now
+		before = last
+		last = now
 	}
 	return last[len(b)]
 }

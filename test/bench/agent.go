@@ -132,7 +132,9 @@ func (h *managedHost) upload(ctx context.Context, s *site.Site, applications int
 	}
 	err = w.JSON(archive.Definition, map[string]string{"name": s.Org})
 	for a := range applications {
-		name, from, to := fmt.Sprint(s.Org, a), a*h.files.count/applications, (a+1)*h.files.count/applications
+		name := fmt.Sprint(s.Org, a)
+		from := a * h.files.count / applications
+		to := (a + 1) * h.files.count / applications
 		err = errors.Join(err, w.JSON(path.Join("applications", name, archive.Definition), h.files.application(name, from, to)))
 		for i := from; i < to && err == nil; i++ {
 			err = w.File(path.Join("applications", name, archive.FilesFolder, fileName(i)), []byte(content(i)))

@@ -47,7 +47,11 @@ type agentCounts struct {
 }
 
 func (c *agentCounts) add(o agentCounts) {
-	c.Agents, c.Connected, c.Dials, c.Once, c.More = c.Agents+o.Agents, c.Connected+o.Connected, c.Dials+o.Dials, c.Once+o.Once, c.More+o.More
+	c.Agents = c.Agents + o.Agents
+	c.Connected = c.Connected + o.Connected
+	c.Dials = c.Dials + o.Dials
+	c.Once = c.Once + o.Once
+	c.More = c.More + o.More
 	for address, n := range o.Lost {
 		c.Lost[address] += n
 	}
@@ -96,7 +100,8 @@ func (g *agentGroup) enroll(ctx context.Context, a enrollArgs) error {
 	var starting errgroup.Group
 	starting.SetLimit(enrollmentsAtOnce)
 	for i := a.First; i < a.First+a.Count; i++ {
-		m, first := &idleMachine{lost: map[string]int{}}, i%len(g.urls)
+		m := &idleMachine{lost: map[string]int{}}
+		first := i % len(g.urls)
 		g.machines = append(g.machines, m)
 		starting.Go(func() error {
 			return g.agents.start(ctx, token, hostName(i), slices.Concat(g.urls[first:], g.urls[:first]), agent.Options{
@@ -124,13 +129,17 @@ func (m *idleMachine) change(f func()) {
 }
 
 func (m *idleMachine) dial(ctx context.Context, network, address string) (net.Conn, error) {
-	m.change(func() { m.address, m.dials = address, m.dials+1 })
+	m.change(func() {
+		m.address = address
+		m.dials = m.dials + 1
+	})
 	return new(net.Dialer).DialContext(ctx, network, address)
 }
 
 func (m *idleMachine) setConnected(up bool) {
 	m.change(func() {
-		if m.connected = up; !up {
+		m.connected = up
+		if !up {
 			m.lost[m.address]++
 		}
 	})
@@ -149,7 +158,9 @@ func (m *idleMachine) count(reset bool) agentCounts {
 		c.Once = 1
 	}
 	if reset {
-		m.dials, m.writes, m.actions = 0, 0, 0
+		m.dials = 0
+		m.writes = 0
+		m.actions = 0
 		clear(m.lost)
 	}
 	return c
@@ -183,7 +194,10 @@ func (c idleCollection) Check(_ context.Context, _ string, want json.RawMessage)
 func (c idleCollection) Apply(ctx context.Context, id string, want json.RawMessage) (resource.Diff, error) {
 	d, err := c.Check(ctx, id, want)
 	if c.name == "files" {
-		c.machine.change(func() { c.machine.file, c.machine.writes = string(want), c.machine.writes+1 })
+		c.machine.change(func() {
+			c.machine.file = string(want)
+			c.machine.writes = c.machine.writes + 1
+		})
 	}
 	return d, err
 }

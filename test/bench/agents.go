@@ -195,7 +195,8 @@ func (c *crowd) ask(ctx context.Context, what string) (agentCounts, error) {
 
 // waitUntil checks a condition every second, and logs the progress. An error of the condition means that it does not hold yet.
 func (c *crowd) waitUntil(ctx context.Context, what string, holds func(context.Context, agentCounts) error) (agentCounts, error) {
-	began, logged := time.Now(), time.Now()
+	began := time.Now()
+	logged := time.Now()
 	for {
 		counts, err := c.ask(ctx, "count")
 		if err != nil {

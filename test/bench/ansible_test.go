@@ -101,7 +101,8 @@ func BenchmarkCommandAgainstAnsible(b *testing.B) {
 		if !strings.Contains(out, fmt.Sprintf("%d of %[1]d hosts succeeded", *guestCount)) || !strings.Contains(out, "Linux") || strings.Count(other, "Linux") != *guestCount {
 			b.Fatalf("not all guests have run it:\n%s\n%s", out, other)
 		}
-		ours, theirs = append(ours, took), append(theirs, tookOther)
+		ours = append(ours, took)
+		theirs = append(theirs, tookOther)
 	}
 	row := Compare(fmt.Sprintf("a command on %d guests, ms; times faster than ansible", *guestCount), ours[1:], theirs[1:], AtLeast(10))
 	row.Ratio = 1 / row.Ratio

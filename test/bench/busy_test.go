@@ -56,7 +56,8 @@ func TestLeaderStaysOnBusyMachine(t *testing.T) {
 	t.Cleanup(func() { _ = etcd.Stop() })
 	var ours, theirs []time.Duration
 	for range 5 {
-		ours, theirs = append(ours, failOverOf(t, load, muster)), append(theirs, failOverOf(t, load, etcd))
+		ours = append(ours, failOverOf(t, load, muster))
+		theirs = append(theirs, failOverOf(t, load, etcd))
 	}
 	t.Logf("failover: %v, etcd %v", ours, theirs)
 	slices.Sort(ours)
@@ -99,7 +100,8 @@ func keepLeader(t *testing.T, muster *Muster, load string, busy time.Duration) {
 		defer func() { _ = hog.Process.Kill(); _ = hog.Wait() }()
 	}
 	var writes, slowest atomic.Int64
-	group, began := errgroup.Group{}, time.Now()
+	group := errgroup.Group{}
+	began := time.Now()
 	for _, p := range probes {
 		group.Go(func() error {
 			for time.Since(began) < busy {

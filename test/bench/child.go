@@ -71,7 +71,8 @@ func serve(ctx context.Context, kind string, in io.Reader, out io.Writer) (err e
 			err = errors.Join(err, p.close())
 		}
 	}()
-	requests, answers := json.NewDecoder(in), json.NewEncoder(out)
+	requests := json.NewDecoder(in)
+	answers := json.NewEncoder(out)
 	for {
 		var q request
 		if err := requests.Decode(&q); errors.Is(err, io.EOF) {

@@ -22,14 +22,16 @@ type loadResult struct {
 // error ends the load.
 func drive(ctx context.Context, a loadArgs, commit func(ctx context.Context, client int) (bool, error)) (loadResult, error) {
 	var wg sync.WaitGroup
-	took, errs := make([][]time.Duration, a.Clients), make([]error, a.Clients)
+	took := make([][]time.Duration, a.Clients)
+	errs := make([]error, a.Clients)
 	began := time.Now()
 	for c := range a.Clients {
 		wg.Go(func() {
 			for errs[c] == nil && time.Since(began) < a.For {
 				t := time.Now()
 				ok, err := commit(ctx, c)
-				if errs[c] = err; ok {
+				errs[c] = err
+				if ok {
 					took[c] = append(took[c], time.Since(t))
 				}
 			}

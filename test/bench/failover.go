@@ -38,7 +38,8 @@ func runFailover(ctx context.Context, r *run) (err error) {
 		if err != nil {
 			return err
 		}
-		musterTimes, etcdTimes = append(musterTimes, float64(o.Milliseconds())), append(etcdTimes, float64(b.Milliseconds()))
+		musterTimes = append(musterTimes, float64(o.Milliseconds()))
+		etcdTimes = append(etcdTimes, float64(b.Milliseconds()))
 		r.log("failover %d: %.0f ms, etcd %.0f ms", i+1, musterTimes[i], etcdTimes[i])
 	}
 	r.add(Compare(rowFailover, musterTimes, etcdTimes, AtMost(1)))

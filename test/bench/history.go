@@ -149,7 +149,8 @@ type aging struct {
 
 // age runs the workload on a copy of the node's state, up to now.
 func (r *run) age(ctx context.Context, l lone, a aging) (err error) {
-	days, began := pick(r, agedDays, 3), time.Now()
+	days := pick(r, agedDays, 3)
+	began := time.Now()
 	store, err := fleetseed.Open(ctx, l.Site, r.bin, a.options, began.AddDate(0, 0, -days))
 	if err != nil {
 		return err
@@ -180,7 +181,8 @@ func runHistory(ctx context.Context, r *run) error {
 				err = r.age(ctx, l, aging{options: options, hosts: pick(r, 100, 3), planned: pick(r, 100, 3)})
 			}
 			after, gone := processorTime(os.Getpid())
-			if used[i] = (after - before).Seconds(); err != nil || gone != nil {
+			used[i] = (after - before).Seconds()
+			if err != nil || gone != nil {
 				return errors.Join(err, gone)
 			}
 		}
@@ -191,7 +193,8 @@ func runHistory(ctx context.Context, r *run) error {
 
 // measureHeap restores the hosts after a third of the time and at its end. The heap of the empty node is subtracted.
 func (r *run) measureHeap(ctx context.Context, l lone) error {
-	hosts, days := pick(r, 2000, 12), pick(r, agedDays, 3)
+	hosts := pick(r, 2000, 12)
+	days := pick(r, agedDays, 3)
 	empty, err := l.heap(ctx)
 	if err != nil {
 		return err
@@ -212,7 +215,8 @@ func (r *run) measureHeap(ctx context.Context, l lone) error {
 		}
 		after, err := procNumber(os.Getpid(), "io", written)
 		heap, failed := l.heapInUse(ctx)
-		if heaps = append(heaps, (heap-empty)/1000/float64(hosts)); day == days {
+		heaps = append(heaps, (heap-empty)/1000/float64(hosts))
+		if day == days {
 			r.add(Against(rowHeap, heaps[1], AtMost(150)))
 			r.add(Compare(rowHeapGrowth, heaps[1:], heaps[:1], AtMost(1.3)))
 			r.add(Against(rowWritten, 1+(before-others)/float64(store.LogBytes()), AtMost(10))) // 1 is the log itself
@@ -250,7 +254,8 @@ func agedListings() (all []listing) {
 
 func runLarge(ctx context.Context, r *run) error {
 	return r.withLone(ctx, func(l lone) (err error) {
-		hosts, days := pick(r, 10_000, 60), pick(r, agedDays, 3)
+		hosts := pick(r, 10_000, 60)
+		days := pick(r, agedDays, 3)
 		var snapshot *os.File
 		// Only the node is measured, so the hosts may age with much memory.
 		defer debug.SetGCPercent(debug.SetGCPercent(300))
@@ -332,7 +337,8 @@ func diskUse(dir string) (size float64, err error) {
 			return nil //nolint:nilerr // it uses no space
 		}
 		if stat, ok := info.Sys().(*syscall.Stat_t); ok && !seen[stat.Ino] {
-			seen[stat.Ino], size = true, size+float64(stat.Blocks*512)
+			seen[stat.Ino] = true
+			size = size + float64(stat.Blocks*512)
 		}
 		return nil
 	})

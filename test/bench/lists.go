@@ -67,7 +67,8 @@ func listsSection() section {
 }
 
 func runLists(ctx context.Context, r *run) (err error) {
-	hosts, connected := pick(r, 10_000, 200), pick(r, 1000, 20)
+	hosts := pick(r, 10_000, 200)
+	connected := pick(r, 1000, 20)
 	s, err := site.Start(ctx, site.Config{Bin: r.bin, Dir: r.dir, Nodes: 1})
 	if err != nil {
 		return err
@@ -108,7 +109,8 @@ func runLists(ctx context.Context, r *run) (err error) {
 }
 
 func seedSite(ctx context.Context, r *run, s *site.Site, hosts int) (*client.Client, error) {
-	s.Org, s.Env = fleetOrg, "prod"
+	s.Org = fleetOrg
+	s.Env = "prod"
 	admin, err := s.Client(0)
 	if err != nil {
 		return nil, err

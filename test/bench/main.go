@@ -61,7 +61,8 @@ func (o *options) choose(only string) error {
 	if o.store != storeWAL && o.store != storeBolt {
 		return fmt.Errorf("unknown log store %q: use %s or %s", o.store, storeWAL, storeBolt)
 	}
-	if o.sections = slices.DeleteFunc(sections(), func(s section) bool { return s.onRequest }); only == "" {
+	o.sections = slices.DeleteFunc(sections(), func(s section) bool { return s.onRequest })
+	if only == "" {
 		return nil
 	}
 	o.sections = nil

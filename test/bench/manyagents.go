@@ -35,7 +35,8 @@ func startAgents(ctx context.Context, r *run, s *site.Site, count int) (*manyAge
 	if err != nil {
 		return nil, err
 	}
-	m, urls := &manyAgents{dir: r.dir}, []string{s.Nodes[0].BusURL()}
+	m := &manyAgents{dir: r.dir}
+	urls := []string{s.Nodes[0].BusURL()}
 	programs := []resource.Collection{benchPrograms{executables.New(machine, executables.Options{})}}
 	ctx, m.cancel = context.WithCancel(ctx)
 	for first := 0; first < count; first += agentsPerToken {
@@ -78,7 +79,11 @@ func (m *manyAgents) start(ctx context.Context, token wire.EnrollToken, name str
 	}
 	var a *agent.Agent
 	if err = agent.Enroll(ctx, folder, agent.EnrollOptions{Log: log, URLs: urls, Token: token, Name: name}); err == nil {
-		o.Log, o.State, o.Identity, o.Key, o.Version = log, folder.Dir, *folder.Identity, folder.Key, "bench"
+		o.Log = log
+		o.State = folder.Dir
+		o.Identity = *folder.Identity
+		o.Key = folder.Key
+		o.Version = "bench"
 		a, err = agent.Open(o)
 	}
 	if err != nil {

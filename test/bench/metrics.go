@@ -47,7 +47,8 @@ func runMetrics(ctx context.Context, r *run) error {
 			return err
 		}
 	}
-	rate, cpu := func(l LoadReport) float64 { return l.Rate }, func(l LoadReport) float64 { return l.CPU }
+	rate := func(l LoadReport) float64 { return l.Rate }
+	cpu := func(l LoadReport) float64 { return l.CPU }
 	r.add(Compare(rowMetricsPut, each(loads[1], rate), each(loads[0], rate), AtLeast(0.95)))
 	r.add(Compare(rowMetricsPutTime, each(loads[1], cpu), each(loads[0], cpu), AtMost(1.05)))
 	return nil

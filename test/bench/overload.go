@@ -78,7 +78,10 @@ func (c *crowd) starve(ctx context.Context, victim *site.Node) (agentCounts, err
 		if err := loop.Start(); err != nil {
 			return agentCounts{}, fmt.Errorf("start a busy loop: %w", err)
 		}
-		defer func() { _, _ = loop.Process.Kill(), loop.Wait() }()
+		defer func() {
+			_ = loop.Process.Kill()
+			_ = loop.Wait()
+		}()
 	}
 	victim.Kill()
 	end := time.Now().Add(pick(c.run, starveFor, time.Second))

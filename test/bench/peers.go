@@ -262,7 +262,8 @@ func Load(ctx context.Context, bin string, sys Peer, more ...string) (LoadReport
 	}
 	cmd := exec.CommandContext(ctx, bin, append(append(args, "-pids", strings.Join(pids, ",")), more...)...)
 	var out, stderr bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &out, &stderr
+	cmd.Stdout = &out
+	cmd.Stderr = &stderr
 	if err := cmd.Run(); err != nil {
 		return LoadReport{}, fmt.Errorf("the load generator: %w: %s", err, bytes.TrimSpace(stderr.Bytes()))
 	}

@@ -70,8 +70,10 @@ func runPlanning(ctx context.Context, r *run) (err error) {
 		}
 		r.log("round %d: answered in %.1f ms, planned in %.1f s; p99 of other requests %.1f ms, before %.1f ms; %.2f s processor time of the leader",
 			i, m.answered, m.took, m.during, m.before, m.cpu)
-		answers, cpus = append(answers, m.answered), append(cpus, m.cpu)
-		before, during = append(before, m.before), append(during, m.during)
+		answers = append(answers, m.answered)
+		cpus = append(cpus, m.cpu)
+		before = append(before, m.before)
+		during = append(during, m.during)
 	}
 	r.add(Against(rowFleetAnswer, Median(answers), AtMost(100)))
 	r.add(Against(rowFleetCPU, Median(cpus), AtMost(4)))
@@ -201,7 +203,8 @@ func (f *fleet) round(ctx context.Context, port int) (m planningRound, err error
 	if err != nil {
 		return m, err
 	}
-	others, start := f.startBackgroundLoad(ctx), time.Now()
+	others := f.startBackgroundLoad(ctx)
+	start := time.Now()
 	select {
 	case <-time.After(quietFor):
 	case <-ctx.Done():
@@ -279,7 +282,8 @@ func (f *fleet) startBackgroundLoad(ctx context.Context) *backgroundLoad {
 	o := &backgroundLoad{cancel: cancel}
 	for w := range otherClients {
 		o.wg.Go(func() {
-			c, tick := f.clients[w%len(f.clients)], time.NewTicker(otherEvery)
+			c := f.clients[w%len(f.clients)]
+			tick := time.NewTicker(otherEvery)
 			defer tick.Stop()
 			for n := 0; ; n++ {
 				select {

@@ -131,9 +131,11 @@ func Print(w io.Writer, baseline string, rows []Row) error {
 		if r.Note != "" {
 			holds += ": " + r.Note
 		}
-		base, ratio := "-", "-"
+		base := "-"
+		ratio := "-"
 		if r.Baseline != 0 {
-			base, ratio = fmt.Sprintf("%.2f", r.Baseline), fmt.Sprintf("%.2f", r.Ratio)
+			base = fmt.Sprintf("%.2f", r.Baseline)
+			ratio = fmt.Sprintf("%.2f", r.Ratio)
 		}
 		_, _ = fmt.Fprintf(tw, "%s\t%.2f\t%s\t%s\t%s\t%s\n", r.Name, r.Value, base, ratio, r.Bar, holds)
 	}

@@ -42,7 +42,8 @@ func TestQuantile(t *testing.T) {
 }
 
 func TestBars(t *testing.T) {
-	ours, base := []float64{5, 8, 100}, []float64{10, 10, 1}
+	ours := []float64{5, 8, 100}
+	base := []float64{10, 10, 1}
 	for _, c := range []struct {
 		bar  Bar
 		want bool

@@ -81,7 +81,8 @@ func runREST(ctx context.Context, r *run) (err error) {
 			}
 			r.log("%s, round %d: %.0f, etcd %.0f; processor time per operation %.0f us, etcd %.0f us", c.row, round, o.Rate, b.Rate, o.CPU, b.CPU)
 			if round > 0 { // the first round warms up
-				musterLoads, etcdLoads = append(musterLoads, o), append(etcdLoads, b)
+				musterLoads = append(musterLoads, o)
+				etcdLoads = append(etcdLoads, b)
 			}
 		}
 		rate := func(l LoadReport) float64 { return l.Rate }

@@ -45,7 +45,8 @@ func (r *run) uploadFiles(ctx context.Context, l lone) error {
 	}
 	before, err := peakResident(l.node.Pid())
 	empty, failed := l.heap(ctx)
-	most, err := empty, errors.Join(err, failed)
+	most := empty
+	err = errors.Join(err, failed)
 	content := make([]byte, 4*mebibyte)
 	for i := 0; i < len(app.Files) && err == nil; i++ {
 		_, _ = rand.Read(content) // never fails
@@ -75,7 +76,8 @@ func organizationsSection() section {
 }
 
 func (r *run) measureOrganizations(ctx context.Context, l lone) error {
-	count, period := pick(r, 2000, 3), pick(r, 30*time.Second, time.Second)
+	count := pick(r, 2000, 3)
+	period := pick(r, 30*time.Second, time.Second)
 	var idle, heap [2]float64
 	for i := range idle {
 		var err, failed error

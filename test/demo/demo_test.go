@@ -80,7 +80,8 @@ func waitForExit(t *testing.T, dir string) {
 
 func TestDemo(t *testing.T) {
 	t.Parallel()
-	bin, dir := testenv.Programs(t), t.TempDir()
+	bin := testenv.Programs(t)
+	dir := t.TempDir()
 	var out output
 	if err := run(t.Context(), bin, dir, false, &out); err != nil {
 		t.Fatalf("%v\n%s", err, &out)
@@ -122,10 +123,12 @@ func TestDemoExitsWithStatus1WhenAgentFails(t *testing.T) {
 // TestDemoStopsEverythingWhenInterrupted interrupts the program in the middle, as Ctrl-C does.
 func TestDemoStopsEverythingWhenInterrupted(t *testing.T) {
 	t.Parallel()
-	bin, dir := testenv.Programs(t), t.TempDir()
+	bin := testenv.Programs(t)
+	dir := t.TempDir()
 	var out output
 	cmd := exec.Command(os.Args[0], "-bin", bin, "-dir", dir)
-	cmd.Stdout, cmd.Stderr = &out, &out
+	cmd.Stdout = &out
+	cmd.Stderr = &out
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
@@ -154,7 +157,8 @@ func TestDemoStopsEverythingWhenInterrupted(t *testing.T) {
 // that were printed.
 func TestDemoKeepsRunningWithKeep(t *testing.T) {
 	t.Parallel()
-	bin, dir := testenv.Programs(t), t.TempDir()
+	bin := testenv.Programs(t)
+	dir := t.TempDir()
 	out, err := exec.Command(os.Args[0], "-bin", bin, "-dir", dir, "-keep").CombinedOutput()
 	kill := regexp.MustCompile(`(?m)^ *kill [0-9 ]+$`).FindString(string(out))
 	if kill != "" {

@@ -69,7 +69,8 @@ func (d *demo) run(ctx context.Context, steps []step, keep bool) error {
 			return nil
 		}
 	}
-	if stopErr := d.stop(); err == nil {
+	stopErr := d.stop()
+	if err == nil {
 		err = stopErr
 	}
 	if err == nil {

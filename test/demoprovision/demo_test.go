@@ -41,9 +41,11 @@ func newRigOn(t *testing.T, h *hypervisor.Hypervisor, nodes int, args ...string)
 
 func newRigOf(t *testing.T, h *hypervisor.Hypervisor, cfg site.Config) *rig {
 	t.Helper()
-	r, dir := &rig{t: t}, t.TempDir()
+	r := &rig{t: t}
+	dir := t.TempDir()
 	testenv.Programs(t)
-	cfg.Dir, cfg.Args = dir, append(cfg.Args, "--agent-packages", dir+"/dist/agent")
+	cfg.Dir = dir
+	cfg.Args = append(cfg.Args, "--agent-packages", dir+"/dist/agent")
 	var err error
 	r.lab, err = startLab(t.Context(), h, repository, cfg)
 	r.must(err)

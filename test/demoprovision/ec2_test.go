@@ -149,7 +149,8 @@ func TestEC2GuestBecomesReadyAfterALostResponseAndSoDoesItsCopy(t *testing.T) {
 	r.sh("muster setting delete ec2.zone --host web1; muster machine provision web1")
 	r.until("muster machine show web1 -o json", "ec2.instanceId")
 	r.cloud.Hide(false)
-	if r.cloud.Break(nil); launches != 2 {
+	r.cloud.Break(nil)
+	if launches != 2 {
 		t.Errorf("RunInstances was called %d times", launches)
 	}
 	r.boot(m)
@@ -185,7 +186,8 @@ func TestEC2GuestBecomesReadyAfterALostResponseAndSoDoesItsCopy(t *testing.T) {
 // killLeaders runs a script, and kills the leader at each of the requests to EC2 in turn.
 func (r ec2Rig) killLeaders(script string, steps ...moto.Request) {
 	r.t.Helper()
-	reached, killed := make(chan struct{}), make(chan struct{})
+	reached := make(chan struct{})
+	killed := make(chan struct{})
 	var answered atomic.Bool
 	rest := steps
 	r.cloud.Break(func(req moto.Request) bool {

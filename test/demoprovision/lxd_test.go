@@ -81,7 +81,8 @@ func TestLXDExamplePassesTheChecksOfDrivers(t *testing.T) {
 		t.Errorf("with a missing image: %v\n%s", err, out)
 	}
 	out := l.sh(check + "busybox")
-	if t.Log(out); !strings.Contains(out, "ok  cuts") || l.sh("lxc list -f csv") != "" {
+	t.Log(out)
+	if !strings.Contains(out, "ok  cuts") || l.sh("lxc list -f csv") != "" {
 		t.Errorf("the checks are incomplete, or containers are left:\n%s", l.sh("lxc list"))
 	}
 }

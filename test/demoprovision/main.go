@@ -57,7 +57,9 @@ func prepare(ctx context.Context, driver string) error {
 		return errors.New("it starts libvirtd, which needs root; make demo needs none")
 	}
 	setup := exec.CommandContext(ctx, "scripts/setup-lab", strings.Fields(hypervisor.Packages+" ipxe ipxe-qemu")...)
-	setup.Stdin, setup.Stdout, setup.Stderr = os.Stdin, os.Stdout, os.Stderr
+	setup.Stdin = os.Stdin
+	setup.Stdout = os.Stdout
+	setup.Stderr = os.Stderr
 	return setup.Run()
 }
 
@@ -76,9 +78,13 @@ func run(ctx context.Context, repository, driver string, out io.Writer) (err err
 		return err
 	}
 	defer h.Close()
-	cfg, script, did := site.Config{Dir: dir, Nodes: 1}, libvirtScript, "Provisioned, stopped, started and destroyed"
+	cfg := site.Config{Dir: dir, Nodes: 1}
+	script := libvirtScript
+	did := "Provisioned, stopped, started and destroyed"
 	if driver == "pxe" {
-		cfg.Args, script, did = pxeArguments(), pxeScript, "Installed over the network"
+		cfg.Args = pxeArguments()
+		script = pxeScript
+		did = "Installed over the network"
 	}
 	l, err := startLab(ctx, h, repository, cfg)
 	if err != nil {
@@ -97,7 +103,8 @@ func run(ctx context.Context, repository, driver string, out io.Writer) (err err
 		defer stop()
 	}
 	cmd := l.shell(ctx, commonScript+script, driver)
-	cmd.Stdout, cmd.Stderr = out, out
+	cmd.Stdout = out
+	cmd.Stderr = out
 	if err := cmd.Run(); err != nil {
 		return fmt.Errorf("%w\nthe log of the node ends with:\n%s", err, l.site.Nodes[0].Tail())
 	}
@@ -118,7 +125,9 @@ func startLab(ctx context.Context, h *hypervisor.Hypervisor, repository string, 
 	if cfg.Bin, err = filepath.Abs(filepath.Join(repository, "bin")); err != nil {
 		return nil, err
 	}
-	cfg.Host, cfg.Prefix, cfg.Dial = hypervisor.Address, h.Prefix(), h.Dial
+	cfg.Host = hypervisor.Address
+	cfg.Prefix = h.Prefix()
+	cfg.Dial = h.Dial
 	cfg.Args = append(cfg.Args, "--platform-allow", "local")
 	s, err := site.Start(ctx, cfg)
 	if err != nil {

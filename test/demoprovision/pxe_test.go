@@ -265,7 +265,9 @@ func (r pxeRig) killLeader() (node int) {
 func (r pxeRig) killLeadersAt(b *relayedBMC, begin func(), points ...*holdPoint) {
 	r.t.Helper()
 	for i, p := range points {
-		p.reached, p.release, p.ended = make(chan struct{}), make(chan struct{}), r.t.Context().Done()
+		p.reached = make(chan struct{})
+		p.release = make(chan struct{})
+		p.ended = r.t.Context().Done()
 		if i > 0 {
 			points[i-1].next = p
 		}
@@ -365,7 +367,8 @@ func TestPublishedClientDoesTheWholeCycleOnPXEWithAFakeBMC(t *testing.T) {
 		}
 	}
 	r.sh("./comodit hosts instance delete" + host + "; ./comodit hosts delete -f" + host)
-	if r.until(idle); b.Machine().On {
+	r.until(idle)
+	if b.Machine().On {
 		t.Error("the deleted machine is on")
 	}
 }

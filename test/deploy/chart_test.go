@@ -182,7 +182,8 @@ func TestServerAcceptsSettingsOfChart(t *testing.T) {
 	if os.Geteuid() != 0 {
 		guest.Skip(t, "a network namespace needs root")
 	}
-	dir, args := t.TempDir(), []string{"--set", "settings.open-registration=true", "--set-json", "settings.change-most=2000000"}
+	dir := t.TempDir()
+	args := []string{"--set", "settings.open-registration=true", "--set-json", "settings.change-most=2000000"}
 	write := func(name, text string) string {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
 			t.Fatal(err)

@@ -88,7 +88,8 @@ func TestComposeFailsNoWriteWhenNodesAreReplacedOrFrozen(t *testing.T) {
 	follower := "n1"
 	r.until("a healthy cluster", func(ctx context.Context) error {
 		status, err := r.client(0).GetClusterStatus(ctx)
-		if follower = "n1"; status.Leader == follower {
+		follower = "n1"
+		if status.Leader == follower {
 			follower = "n2"
 		}
 		if err == nil && !status.Healthy {

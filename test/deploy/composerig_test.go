@@ -157,7 +157,8 @@ func (r *composeRig) request(method, path string) (status int, body []byte) {
 			return err
 		}
 		defer resp.Body.Close()
-		if status = resp.StatusCode; status >= 500 {
+		status = resp.StatusCode
+		if status >= 500 {
 			return fmt.Errorf("status %d", status)
 		}
 		body, err = io.ReadAll(resp.Body)

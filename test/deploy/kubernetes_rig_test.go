@@ -39,9 +39,12 @@ func kubeStart(t *testing.T) *kube {
 		t.Fatal(err)
 	}
 	kubeKeepKernel(t)
-	version, image, chart := os.Getenv("MUSTER_TEST_RELEASE"), "", ""
+	version := os.Getenv("MUSTER_TEST_RELEASE")
+	image := ""
+	chart := ""
 	if version == "" {
-		version, image = "dev", sandbox.Image(t, repository, "dev")
+		version = "dev"
+		image = sandbox.Image(t, repository, "dev")
 	} else {
 		image = fmt.Sprintf("%s/dist/muster-image_%s_%s.tar", repository, version, runtime.GOARCH)
 		chart = fmt.Sprintf("rm -r deploy/helm/muster; tar -xzf %s/dist/muster-%s.tgz -C deploy/helm; ", repository, version)

@@ -166,13 +166,15 @@ func (s *kubeSite) underWrites(f func()) {
 		wg.Go(func() {
 			for i, tick := 0, time.Tick(200*time.Millisecond); ctx.Err() == nil; i++ {
 				<-tick
-				key, began := fmt.Sprintf("k%d_%d_%d", before, writer, i), time.Now()
+				key := fmt.Sprintf("k%d_%d_%d", before, writer, i)
+				began := time.Now()
 				err := c.Call(s.t.Context(), kubeSettings("settings.create", map[string]any{"key": key, "value": i}), nil)
 				if took := time.Since(began); took > 3*time.Second {
 					s.t.Logf("the write at %s took %.1f s", began.Format(time.StampMilli), took.Seconds())
 				}
 				mu.Lock()
-				if slowest = max(slowest, time.Since(began)); err == nil {
+				slowest = max(slowest, time.Since(began))
+				if err == nil {
 					s.written = append(s.written, key)
 				} else {
 					errs = append(errs, fmt.Errorf("%s: %w", began.Format(time.StampMilli), err))

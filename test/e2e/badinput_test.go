@@ -42,7 +42,8 @@ func TestBadInput(t *testing.T) {
 	in := func(f func(*rig)) func(*testing.T) {
 		return func(t *testing.T) {
 			c := *r
-			c.t, c.ctx = t, t.Context()
+			c.t = t
+			c.ctx = t.Context()
 			before := c.snapshot()
 			f(&c)
 			if after := c.snapshot(); after != before {
@@ -89,7 +90,8 @@ func (r *rig) expectRefusal(wants []string, program string, args ...string) stri
 	defer cancel()
 	var out bytes.Buffer
 	cmd := exec.CommandContext(ctx, filepath.Join(testenv.Programs(r.t), program), args...)
-	cmd.Stdout, cmd.Stderr = &out, &out
+	cmd.Stdout = &out
+	cmd.Stderr = &out
 	err := cmd.Run()
 	lines := strings.Split(strings.TrimSpace(out.String()), "\n")
 	last := lines[len(lines)-1]

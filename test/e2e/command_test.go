@@ -24,7 +24,8 @@ import (
 // startHosts starts the agents h00, h01, ..., and waits until they are online. Commands run in the root directory of their agent.
 func (r *rig) startHosts(n int, args ...string) {
 	r.t.Helper()
-	token, first := r.enrollToken(n), len(r.site.Agents)
+	token := r.enrollToken(n)
+	first := len(r.site.Agents)
 	for i := first; i < first+n; i++ {
 		name := fmt.Sprintf("h%02d", i)
 		_, err := r.site.StartAgent(site.AgentConfig{Host: name, TokenFile: token, Root: filepath.Join(r.dir, "root-"+name), Args: args})
@@ -241,7 +242,9 @@ func TestRestoreRunsNoCommandAgain(t *testing.T) {
 	r.awaitMuster(0, "rollout output "+id, "production/h00: succeeded", "production/h01: failed: interrupted: the cluster was restored")
 	r.expectMuster(0, 6, "rollout resume "+id)
 	r.expectMuster(0, 0, "run h00 h01 --wait -- true")
-	if a, b := r.fileOf("h00", "lines"), r.fileOf("h01", "lines"); a != "line\n" || b != a {
+	a := r.fileOf("h00", "lines")
+	b := r.fileOf("h01", "lines")
+	if a != "line\n" || b != a {
 		t.Errorf("the hosts have %q and %q", a, b)
 	}
 }

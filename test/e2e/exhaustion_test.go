@@ -54,7 +54,8 @@ func TestOneAccountCannotExhaustANode(t *testing.T) {
 		defer ended.Store(true)
 		e.run()
 	})
-	slowest, rounds := map[string]time.Duration{}, 0
+	slowest := map[string]time.Duration{}
+	rounds := 0
 	timed := func(what string, f func()) {
 		began := time.Now()
 		f()
@@ -75,12 +76,14 @@ func TestOneAccountCannotExhaustANode(t *testing.T) {
 		})
 	}
 	for what, took := range slowest {
-		if t.Logf("%s: at most %s in %d rounds", what, took.Round(time.Millisecond), rounds); took > time.Second {
+		t.Logf("%s: at most %s in %d rounds", what, took.Round(time.Millisecond), rounds)
+		if took > time.Second {
 			t.Errorf("%s took too long", what)
 		}
 	}
 	size := resident(t, q.site.Nodes[0].Pid())
-	if t.Logf("the node took %d MiB", size>>20); size >= 1<<30 {
+	t.Logf("the node took %d MiB", size>>20)
+	if size >= 1<<30 {
 		t.Error("the node took too much memory")
 	}
 }
@@ -255,7 +258,8 @@ func (e *exhauster) run() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	for what, seen := range e.seen {
-		if e.t.Logf("%s: %v", what, seen); seen[http.StatusInternalServerError] > 0 {
+		e.t.Logf("%s: %v", what, seen)
+		if seen[http.StatusInternalServerError] > 0 {
 			e.t.Errorf("%s caused internal errors", what)
 		}
 	}
@@ -276,7 +280,8 @@ func (e *exhauster) repeat(least time.Duration, attacks ...attack) {
 			})
 		}
 	}
-	began, first := time.Now(), attacks[0]
+	began := time.Now()
+	first := attacks[0]
 	err := poll.Wait(ctx, fmt.Sprintf("%s to get the status %d", first.what, first.status), limit, func(context.Context) (bool, error) {
 		e.mu.Lock()
 		defer e.mu.Unlock()

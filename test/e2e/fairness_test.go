@@ -180,7 +180,8 @@ func (q *quiet) attack() (stop func()) {
 	q.call(client.Op{Name: "enrolltokens.create", Params: org, Body: map[string]any{"uses": 10, "expires": "1h"}}, &token)
 	cfg := hostile{Token: token.Token, Dir: q.t.TempDir()}
 	for _, n := range q.site.Nodes {
-		cfg.APIs, cfg.Buses = append(cfg.APIs, n.API()), append(cfg.Buses, n.BusURL())
+		cfg.APIs = append(cfg.APIs, n.API())
+		cfg.Buses = append(cfg.Buses, n.BusURL())
 	}
 	text, err := json.Marshal(cfg)
 	if err != nil {

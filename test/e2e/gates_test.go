@@ -38,7 +38,8 @@ func TestScheduledRequestRunsOnceWhenTheLeaderIsKilled(t *testing.T) {
 	var req model.StoredRequest
 	var rollouts struct{ Items []model.Rollout }
 	r.until("the command to succeed", func() bool {
-		if r.call(client.Op{Name: "requests.show", Params: r.params("request", stored.Request.ID)}, &req); req.State.Open() {
+		r.call(client.Op{Name: "requests.show", Params: r.params("request", stored.Request.ID)}, &req)
+		if req.State.Open() {
 			return false
 		}
 		if req.State != model.RequestDone {

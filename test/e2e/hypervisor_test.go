@@ -82,9 +82,10 @@ func TestCommandsSayWhatHappensToAnExistingMachine(t *testing.T) {
 	r.enroll("web1")
 	says(r.run("setting set vm_memory 48 --host web1"), "next start")
 	r.run("machine off web1 --wait")
-	if err := poll.Wait(r.ctx, "the token's volumes to be deleted", limit, func(context.Context) (bool, error) {
+	err := poll.Wait(r.ctx, "the token's volumes to be deleted", limit, func(context.Context) (bool, error) {
 		return len(r.inPool("*.credentials-*")) == 0, nil
-	}); err != nil {
+	})
+	if err != nil {
 		t.Fatal(err)
 	}
 	r.run("machine start web1 --wait")
@@ -99,7 +100,8 @@ func TestMemberReachesNoFileOfTheHypervisor(t *testing.T) {
 	t.Parallel()
 	r := startOn(t, startHypervisor(t), 1)
 	r.addBlankHost()
-	secret, password := filepath.Join(r.dir, "secret"), filepath.Join(r.dir, "password")
+	secret := filepath.Join(r.dir, "secret")
+	password := filepath.Join(r.dir, "password")
 	for _, path := range []string{secret, password} {
 		if err := os.WriteFile(path, []byte("a long enough password"), 0o600); err != nil {
 			t.Fatal(err)
@@ -127,7 +129,8 @@ func TestMemberReachesNoFileOfTheHypervisor(t *testing.T) {
 	anna.refused("machine provision web1", "an administrator of the site must set it")
 	anna.run("setting set image " + secret + " --environment " + r.site.Env)
 	anna.refused("machine provision web1", "only the distribution itself")
-	if r.wantOnly("qemu"); stat() != before {
+	r.wantOnly("qemu")
+	if stat() != before {
 		t.Errorf("the file was touched: %s, before: %s", stat(), before)
 	}
 }

@@ -79,7 +79,8 @@ func (r *toolRig) printed(start string) string {
 func (r *toolRig) sh(script string, wanted ...string) string {
 	r.t.Helper()
 	cmd := exec.CommandContext(r.ctx, "sh", "-ec", script)
-	cmd.Dir, cmd.Env = r.dir, append(os.Environ(),
+	cmd.Dir = r.dir
+	cmd.Env = append(os.Environ(),
 		"PATH="+testenv.Programs(r.t)+":"+os.Getenv("PATH"), "XDG_CONFIG_HOME="+r.dir, "LC_ALL=C.UTF-8", "ANSIBLE_HOME="+r.dir, "ANSIBLE_INVENTORY_UNPARSED_FAILED=true",
 		"MUSTER_API="+r.site.Nodes[0].API(), "MUSTER_ORGANIZATION=acme", "MUSTER_APPKEY_FILE="+filepath.Join(r.dir, "muster-key"))
 	out, err := cmd.CombinedOutput()
@@ -142,7 +143,8 @@ func (r *toolRig) startPrometheus(port int) (url string) {
 		r.t.Fatal(err)
 	}
 	r.t.Cleanup(func() {
-		if p.Kill(); r.t.Failed() {
+		p.Kill()
+		if r.t.Failed() {
 			r.t.Logf("== prometheus\n%s", p.Tail())
 		}
 	})

@@ -157,7 +157,8 @@ func (r *killRig) runTrial(victim string, i int, find func() func() func()) int 
 // waitForRandomMoment waits until a random number of lines is written, and up to 8 ms more.
 func (r *killRig) waitForRandomMoment() string {
 	r.t.Helper()
-	n, more := r.rnd.IntN(scripts), time.Duration(r.rnd.IntN(8000))*time.Microsecond
+	n := r.rnd.IntN(scripts)
+	more := time.Duration(r.rnd.IntN(8000)) * time.Microsecond
 	err := poll.Wait(r.ctx, "the change to begin", limit, func(context.Context) (bool, error) {
 		if n == 0 {
 			return true, nil
@@ -186,7 +187,8 @@ func (r *killRig) expectedLine(script string) string { return strconv.Itoa(r.rou
 // interruptedIn returns the number of interrupted tasks of a change, and the number of the first interrupted
 // script.
 func interruptedIn(c model.ChangeView) (int, string) {
-	n, script := 0, ""
+	n := 0
+	script := ""
 	for _, t := range c.Tasks {
 		if t.Interrupted {
 			n++

@@ -102,7 +102,8 @@ func loadBalancer(t *testing.T, app string, debs *guest.Repo, start func(*testin
 	})
 	r := &lbRig{rig: base, net: n}
 	t.Logf("%-30s %6.2f s", "nodes and bus", time.Since(at).Seconds())
-	first, second := r.serve("first"), r.serve("second")
+	first := r.serve("first")
+	second := r.serve("second")
 	repo := r.handle(http.FileServer(http.Dir(debs.Dir)))
 
 	r.guest = guest.Boot(t, guest.Options{Network: n, OutboundOnly: true, Hostname: lbHost})
@@ -219,7 +220,9 @@ func (r *lbRig) installLB(dir, upstream string) {
 	r.waitState(lbHost, model.HostReady)
 	r.checkResponse("first")
 	// Debian starts nginx during the installation of the package, before Muster writes the file.
-	if started, written := r.activeSince(), r.modified(); started < written {
+	started := r.activeSince()
+	written := r.modified()
+	if started < written {
 		r.t.Errorf("nginx was started at %d µs and its file written at %d µs: it was not restarted", started, written)
 	}
 	if out, _ := r.guest.Run("systemctl", "is-enabled", "nginx"); strings.TrimSpace(out) != "enabled" {
@@ -292,7 +295,8 @@ func (r *lbRig) starts() int {
 }
 
 func (r *lbRig) changeUpstream(upstream string) {
-	before, starts := r.waitForChanges(lbHost), r.starts()
+	before := r.waitForChanges(lbHost)
+	starts := r.starts()
 	at := time.Now()
 	r.set("context", "settings.update", r.params("host", lbHost, "app", lbApp, "key", "upstream"), "upstream", []string{upstream})
 	after := r.waitForChanges(lbHost)
@@ -309,7 +313,9 @@ func (r *lbRig) changeUpstream(upstream string) {
 		r.t.Errorf("the change did %q, expected %q", did, want)
 	}
 	r.checkResponse("second")
-	if written, started := r.modified(), r.activeSince(); written > started || written < at.UnixMicro() {
+	written := r.modified()
+	started := r.activeSince()
+	if written > started || written < at.UnixMicro() {
 		r.t.Errorf("the setting changed at %d, the file was written at %d, nginx started at %d", at.UnixMicro(), written, started)
 	}
 	if n := r.starts() - starts; n != 1 {
@@ -441,13 +447,15 @@ func (r *lbRig) badResources() {
 		r.call(client.Op{Name: "host.applications.create", Params: r.params("host", lbHost), Body: map[string]string{"application": c.name}}, nil)
 		changes := r.waitForChanges(lbHost)
 		last := changes[len(changes)-1]
-		if text := describe(last); !last.Failed() || !strings.Contains(last.Tasks[0].Error, c.want) {
+		text := describe(last)
+		if !last.Failed() || !strings.Contains(last.Tasks[0].Error, c.want) {
 			r.t.Errorf("%s: the change should fail and name %q: %s", c.name, c.want, text)
 		} else {
 			r.t.Logf("%s: %s", c.name, last.Tasks[0].Error)
 		}
 		r.call(client.Op{Name: "host.applications.delete", Params: r.params("host", lbHost, "app", c.name)}, nil)
-		if changes = r.waitForChanges(lbHost); changes[len(changes)-1].Failed() {
+		changes = r.waitForChanges(lbHost)
+		if changes[len(changes)-1].Failed() {
 			r.t.Errorf("%s cannot be uninstalled: %s", c.name, describe(changes[len(changes)-1]))
 		}
 	}

@@ -47,7 +47,8 @@ type mailHost struct {
 // newMailHost boots a guest, installs Exim, and writes its configuration and certificate.
 func newMailHost(t *testing.T, n *guest.Network) *mailHost {
 	t.Helper()
-	debs, g := guest.NewRepo(t), guest.Boot(t, guest.Options{Network: n})
+	debs := guest.NewRepo(t)
+	g := guest.Boot(t, guest.Options{Network: n})
 	debs.Fetch(t, "exim4-daemon-light")
 	debs.Use(t, g)
 	g.MustRun(t, "sh", "-ec", `systemctl mask exim4; mkdir `+mailDir+`; apt-get -q update
@@ -289,7 +290,8 @@ func (r mailRig) register(name, address string) (status int, text string) {
 		}
 		defer resp.Body.Close()
 		b, err := io.ReadAll(resp.Body)
-		status, text = resp.StatusCode, string(b)
+		status = resp.StatusCode
+		text = string(b)
 		return status != http.StatusTooManyRequests, err
 	})
 	if err != nil {

@@ -73,13 +73,14 @@ func (r *platformRig) askForScript(mac, claims string) string {
 func (r *platformRig) waitForOutput(line, part string) (out string) {
 	r.t.Helper()
 	tick := time.Tick(300 * time.Millisecond)
-	if err := poll.Wait(r.ctx, "muster "+line+" to print "+part, 3*limit, func(context.Context) (ok bool, err error) {
+	err := poll.Wait(r.ctx, "muster "+line+" to print "+part, 3*limit, func(context.Context) (ok bool, err error) {
 		if out, err = r.try(line); err != nil || !strings.Contains(out, part) {
 			<-tick
 			return false, nil
 		}
 		return true, nil
-	}); err != nil {
+	})
+	if err != nil {
 		r.t.Fatalf("%v\n%s", err, out)
 	}
 	return out
@@ -100,7 +101,8 @@ func TestUnknownMachineIsListedOnEveryNodeAndBecomesAHost(t *testing.T) {
 		t.Errorf("an unknown machine gets:\n%s", script)
 	}
 	out := r.waitForOutput("platform machines metal", "SN-4711")
-	if t.Log("\n" + out); !strings.Contains(out, "Acme?[2J") || !strings.Contains(out, "Rack One") || !strings.Contains(out, "--setting mac_address="+physicalMAC) {
+	t.Log("\n" + out)
+	if !strings.Contains(out, "Acme?[2J") || !strings.Contains(out, "Rack One") || !strings.Contains(out, "--setting mac_address="+physicalMAC) {
 		t.Error("the list lacks vendor, product or the next command")
 	}
 	if out := r.run("platform show metal --dhcp"); strings.Count(out, "http://"+physicalService+"/boot.ipxe") != 3 {
@@ -176,11 +178,13 @@ func TestUnknownMachineBootsComboxsISOAndThenItsDisk(t *testing.T) {
 		"-cdrom", r.dir+"/boot.iso", "-drive", "format=raw,file="+r.dir+"/disk", "-boot", "order=d",
 		"-netdev", "user,id=nat", "-device", "e1000,netdev=nat,romfile=,mac="+physicalMAC, // behind NAT and without a boot ROM, as in VirtualBox
 		"-smbios", "type=1,manufacturer=Acme & Sons,product=Rack One,serial=SN 4711")
-	if console, err := qemu.CombinedOutput(); qemu.ProcessState.ExitCode() != 43 {
+	console, err := qemu.CombinedOutput()
+	if qemu.ProcessState.ExitCode() != 43 {
 		t.Fatalf("the disk did not boot: %v\n%q", err, console)
 	}
 	out := r.waitForOutput("platform machines metal", physicalMAC)
-	if t.Log("\n" + out); !strings.Contains(out, "SN 4711") || !strings.Contains(out, "Acme & Sons") || !strings.Contains(out, "Rack One") {
+	t.Log("\n" + out)
+	if !strings.Contains(out, "SN 4711") || !strings.Contains(out, "Acme & Sons") || !strings.Contains(out, "Rack One") {
 		t.Error("the list lacks serial number, vendor or product")
 	}
 }
@@ -193,7 +197,10 @@ func TestProvisioningControlsPowerAndBootDeviceOfFakeRedfish(t *testing.T) {
 		t.Fatal(err)
 	}
 	f := bmctest.NewFakeRedfishOn(t, listener)
-	f.Update(func(m *bmctest.Machine) { m.On, m.Password = true, "changed-s3cret" })
+	f.Update(func(m *bmctest.Machine) {
+		m.On = true
+		m.Password = "changed-s3cret"
+	})
 	waitBMC := func(what string, done func(bmctest.Machine) bool) {
 		t.Helper()
 		if err := poll.Wait(r.ctx, what, limit, func(context.Context) (bool, error) { return done(f.Machine()), nil }); err != nil {
@@ -219,7 +226,10 @@ func TestProvisioningControlsPowerAndBootDeviceOfFakeRedfish(t *testing.T) {
 	r.request("POST", report+"/started")
 	r.waitState("web1", model.HostProvisioning)
 
-	f.Update(func(m *bmctest.Machine) { m.Status, m.Password = 0, bmctest.Password })
+	f.Update(func(m *bmctest.Machine) {
+		m.Status = 0
+		m.Password = bmctest.Password
+	})
 	r.request("POST", report+"/done")
 	r.waitInstance("web1", "power.password")
 	setPassword(bmctest.Password)
@@ -229,7 +239,8 @@ func TestProvisioningControlsPowerAndBootDeviceOfFakeRedfish(t *testing.T) {
 
 	for _, verb := range []string{"stop", "start"} {
 		f.Update(func(m *bmctest.Machine) { m.CutAfter = 4 }) // the first query after the action
-		if r.run("machine " + verb + " web1 --wait"); f.Machine().CutAfter != 0 {
+		r.run("machine " + verb + " web1 --wait")
+		if f.Machine().CutAfter != 0 {
 			t.Errorf("no query of %s has failed", verb)
 		}
 	}
@@ -240,7 +251,8 @@ func TestProvisioningControlsPowerAndBootDeviceOfFakeRedfish(t *testing.T) {
 		t.Errorf("the BMC has %+v", m)
 	}
 	timeline := r.run("host timeline web1")
-	if t.Log("\n" + timeline); strings.Contains(timeline, "s3cret") {
+	t.Log("\n" + timeline)
+	if strings.Contains(timeline, "s3cret") {
 		t.Error("the timeline has a password")
 	}
 }

@@ -125,7 +125,8 @@ func TestNoStepOfAPipelineRunsTwiceWhenTheLeaderIsKilled(t *testing.T) {
 	t.Log(run.Error)
 	r.call(client.Op{Name: "pipelines.contexts.restart", Params: path, Body: model.RestartRequest{SkipError: true}}, nil)
 	await(model.RunStopped)
-	if r.expectLogs(wholeUpgrade, 1, 1); r.called() != "before silent after" {
+	r.expectLogs(wholeUpgrade, 1, 1)
+	if r.called() != "before silent after" {
 		t.Errorf("the webhooks %q were called", r.called())
 	}
 }
@@ -221,7 +222,8 @@ func TestPublishedClientControlsOrchestrationsAndRunsAPipelineAcrossAChangeOfLea
 	if out := waiting.ends(0); strings.TrimSpace(out) != "" {
 		t.Errorf("the client has printed %s", out)
 	}
-	if r.expectLogs(wholeUpgrade, 1, 1); r.called() != "before before after" {
+	r.expectLogs(wholeUpgrade, 1, 1)
+	if r.called() != "before before after" {
 		t.Errorf("the webhooks %q were called", r.called())
 	}
 }

@@ -53,7 +53,8 @@ func TestDomainDeletedByHandIsReportedAndReplaced(t *testing.T) {
 	if out := r.run("platform clean lab --yes"); !strings.Contains(out, ".disk") {
 		t.Errorf("the disk of the deleted machine was no orphan:\n%s", out)
 	}
-	if r.wantOnly("test", second); second == old {
+	r.wantOnly("test", second)
+	if second == old {
 		t.Error("the new machine has the id of the deleted one")
 	}
 
@@ -69,7 +70,8 @@ func TestDomainDeletedByHandIsReportedAndReplaced(t *testing.T) {
 	r.waitForWork("the destruction", noWork)
 	r.wantOnly("test")
 	timeline := r.run("host timeline web1")
-	if t.Log("\n" + timeline); !strings.Contains(timeline, "deleted on the platform") {
+	t.Log("\n" + timeline)
+	if !strings.Contains(timeline, "deleted on the platform") {
 		t.Error("the timeline of the deleted host is incomplete")
 	}
 }
@@ -127,7 +129,8 @@ func TestDestroyDuringCopyLeavesOnlyTheNextMachine(t *testing.T) {
 	r.waitInstance("web1", "copying image os.img")
 	close(release)
 	id := r.waitInstance("web1", awaitsAgent).UUID
-	if r.wantOnly("qemu", id); id == old {
+	r.wantOnly("qemu", id)
+	if id == old {
 		t.Error("the destroyed machine was continued")
 	}
 
@@ -172,7 +175,8 @@ func TestCorrectedCredentialsResumeWaitingWork(t *testing.T) {
 		r.set("platform", "settings.update", r.params("plat", "lab", "key", "libvirt.clientCert"), "libvirt.clientCert", certificate)
 		r.set("platform", "settings.update", r.params("plat", "lab", "key", "libvirt.clientKey"), "libvirt.clientKey", key)
 	}
-	running, stopped := r.provision("web1"), r.provision("web2")
+	running := r.provision("web1")
+	stopped := r.provision("web2")
 	r.enroll("web1")
 	r.virsh("test", "destroy "+uuid(stopped))
 	r.waitInstance("web2", "ERROR")
@@ -197,7 +201,8 @@ func (r *platformRig) switchTo(organization string) {
 func TestOrphansOfARestoreAreAdoptedOrCleanedButNothingForeign(t *testing.T) {
 	t.Parallel()
 	hv := startHypervisor(t)
-	r, secondCluster := startOn(t, hv, 1), startOn(t, hv, 1)
+	r := startOn(t, hv, 1)
+	secondCluster := startOn(t, hv, 1)
 	foreign := secondCluster.provision("stranger")
 	r.switchTo("neighbor")
 	r.run("platform create lab --driver libvirt --setting libvirt.connectUrl=test:///default")
@@ -207,10 +212,12 @@ func TestOrphansOfARestoreAreAdoptedOrCleanedButNothingForeign(t *testing.T) {
 	kept := r.provision("kept")
 	backup := filepath.Join(r.dir, "backup")
 	r.run("cluster snapshot save " + backup)
-	needed, unneeded := r.provision("needed"), r.provision("unneeded")
+	needed := r.provision("needed")
+	unneeded := r.provision("unneeded")
 	r.run("cluster snapshot restore --yes " + backup)
 
-	all, offered := r.run("platform machines lab"), r.run("platform clean lab --dry-run")
+	all := r.run("platform machines lab")
+	offered := r.run("platform clean lab --dry-run")
 	t.Logf("\n%s\n%s", all, offered)
 	for _, line := range []string{`kept +machine +used +production/`, `\bneeded +machine +orphan`, `unneeded +machine +orphan`, `stranger +machine +foreign`, `test +machine +foreign`} {
 		if row := regexp.MustCompile(line); !row.MatchString(all) || row.MatchString(offered) != strings.HasSuffix(line, "orphan") {

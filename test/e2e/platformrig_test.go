@@ -210,8 +210,10 @@ func newCertificates(t *testing.T) (authority, certificate, key string) {
 		Subject: pkix.Name{CommonName: "authority"}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour), BasicConstraintsValid: true,
 	}
 	leaf := ca
-	ca.IsCA, ca.KeyUsage = true, x509.KeyUsageCertSign
-	leaf.Subject.CommonName, leaf.IPAddresses = "lab", []net.IP{net.ParseIP(hypervisor.Address)}
+	ca.IsCA = true
+	ca.KeyUsage = x509.KeyUsageCertSign
+	leaf.Subject.CommonName = "lab"
+	leaf.IPAddresses = []net.IP{net.ParseIP(hypervisor.Address)}
 	der, err := x509.CreateCertificate(rand.Reader, &ca, &ca, caKey.Public(), caKey)
 	authority = encode("CERTIFICATE", der, err)
 	der, err = x509.CreateCertificate(rand.Reader, &leaf, &ca, leafKey.Public(), caKey)

@@ -176,7 +176,8 @@ func TestPrintedRabbitMQConfigurationStarts(t *testing.T) {
 	t.Parallel()
 	guest.Require(t)
 	rabbittest.Need(t)
-	n, dir := guest.NewNetwork(t), t.TempDir()
+	n := guest.NewNetwork(t)
+	dir := t.TempDir()
 	writeCertificate(t, dir, n.Address)
 	inNetwork := []string{"ip", "netns", "exec", n.Name}
 	replace := strings.NewReplacer("/etc/rabbitmq/ca.crt", dir+"/cert.pem", "/etc/rabbitmq/rabbit.crt", dir+"/cert.pem", "/etc/rabbitmq/rabbit.key", dir+"/key.pem",

@@ -32,12 +32,14 @@ func (r *killRig) queryMachine(root string) {
 	}
 	var got []byte
 	op := client.Op{Name: "host.instance.files.show", Params: r.params("host", "victim"), Query: url.Values{"path": {"/large"}}}
-	if r.call(op, &got); string(got) != text {
+	r.call(op, &got)
+	if string(got) != text {
 		r.t.Errorf("a file of the machine: %d bytes of %d", len(got), len(text))
 	}
 	var status struct{ Status map[string]float64 }
 	op = client.Op{Name: "host.instance.status.show", Params: r.params("host", "victim", "coll", "hosts", "sensor", "uptime")}
-	if r.call(op, &status); status.Status["uptime"] <= 0 {
+	r.call(op, &status)
+	if status.Status["uptime"] <= 0 {
 		r.t.Errorf("a sensor of the machine: %v", status)
 	}
 }
@@ -168,7 +170,8 @@ func (r *killRig) cancelChanges() {
 		}
 	}
 	r.waitForChanges("victim")
-	first, next := r.round+1, r.round+2
+	first := r.round + 1
+	next := r.round + 2
 	r.round = next
 	for _, round := range []int{first, next} {
 		r.set("context", "settings.update", r.params("host", "victim", "app", "lines", "key", "round"), "round", strconv.Itoa(round))
@@ -192,7 +195,8 @@ func (r *killRig) cancelChanges() {
 	}
 	r.call(client.Op{Name: "host.changes.cancel", Params: num(1)}, nil)
 	var ended model.ChangeView
-	if r.call(client.Op{Name: "host.changes.show", Params: num(1)}, &ended); ended.Pending() || !ended.Failed() {
+	r.call(client.Op{Name: "host.changes.show", Params: num(1)}, &ended)
+	if ended.Pending() || !ended.Failed() {
 		r.t.Errorf("a change that was canceled before its start: %s", describe(ended))
 	}
 	r.call(client.Op{Name: "host.changes.cancel", Params: num(0)}, nil)

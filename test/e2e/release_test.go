@@ -26,7 +26,8 @@ func TestReleaseIsReproducibleAndSigned(t *testing.T) {
 	sh := func(script string) string {
 		t.Helper()
 		cmd := exec.CommandContext(t.Context(), "bash", "-e", "-o", "pipefail", "-c", script)
-		cmd.Dir, cmd.Env = dir, append(os.Environ(), "ROOT="+root, "TARGETS="+targets, "RELEASE_KEY="+filepath.Join(dir, "key"))
+		cmd.Dir = dir
+		cmd.Env = append(os.Environ(), "ROOT="+root, "TARGETS="+targets, "RELEASE_KEY="+filepath.Join(dir, "key"))
 		out, err := cmd.CombinedOutput()
 		if err != nil {
 			t.Fatalf("%s: %v\n%s", script, err, out)

@@ -24,7 +24,8 @@ import (
 func TestRepository(t *testing.T) {
 	t.Parallel()
 	guest.Require(t)
-	debs, other := guest.NewRepo(t), guest.NewRepo(t)
+	debs := guest.NewRepo(t)
+	other := guest.NewRepo(t)
 	debs.Add(t, guest.Deb{Name: "only-in-debs", Version: "1.0", Files: map[string]string{"/usr/bin/only-in-debs": "#!/bin/sh\n"}})
 	keys := map[string]string{}
 	for name, repo := range map[string]*guest.Repo{"right": debs, "wrong": other} {

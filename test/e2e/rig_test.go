@@ -89,7 +89,8 @@ func (r *rig) callAnyNode(op client.Op, out any) error {
 				return true, nil
 			}
 			maybeDone = maybeDone || code == model.Unknown || client.IsUnreachable(err)
-			if last = err; !client.IsUnreachable(err) && code != model.Unavailable && code != model.Unknown {
+			last = err
+			if !client.IsUnreachable(err) && code != model.Unavailable && code != model.Unknown {
 				r.t.Helper()
 				r.t.Fatalf("%s: %v", op.Name, err)
 			}

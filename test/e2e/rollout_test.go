@@ -134,7 +134,8 @@ func (r rolloutRig) checkStoppedAfter(host string) {
 
 // checkRuns checks that at most batch hosts ran together, and that each ran once, or twice if it was retried.
 func (r rolloutRig) checkRuns(batch, hosts int, retried ...string) {
-	running, count := 0, map[string]int{}
+	running := 0
+	count := map[string]int{}
 	for _, line := range r.runs() {
 		name, begins := strings.CutPrefix(line, "begin ")
 		if !begins {
@@ -142,7 +143,8 @@ func (r rolloutRig) checkRuns(batch, hosts int, retried ...string) {
 			continue
 		}
 		count[name]++
-		if running++; running > batch {
+		running++
+		if running > batch {
 			r.t.Errorf("%d hosts ran together with %s", running, name)
 		}
 	}

@@ -65,7 +65,8 @@ func TestSessionCopiesFasterThan20MBPerSecond(t *testing.T) {
 	began := time.Now()
 	out, err := cmd.CombinedOutput()
 	rate := size / 1e6 / time.Since(began).Seconds()
-	if t.Logf("%.1f MB/s, with the start of the session", rate); err != nil || string(out) != "200000000\n" || rate <= 20 {
+	t.Logf("%.1f MB/s, with the start of the session", rate)
+	if err != nil || string(out) != "200000000\n" || rate <= 20 {
 		t.Errorf("%v: %s", err, out)
 	}
 }
@@ -84,10 +85,11 @@ func TestSessionOnSlowLinkDoesNotDelayOrders(t *testing.T) {
 	defer copying.Process.Signal(os.Interrupt) //nolint:errcheck // it may have ended
 	waitForMore := func() {
 		before, _ := os.ReadFile(filepath.Join(r.root, "copy"))
-		if err := poll.Wait(r.ctx, "the copy", limit, func(context.Context) (bool, error) {
+		err := poll.Wait(r.ctx, "the copy", limit, func(context.Context) (bool, error) {
 			info, err := os.Stat(filepath.Join(r.root, "copy"))
 			return err == nil && info.Size() > int64(len(before))+200e3, err
-		}); err != nil {
+		})
+		if err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -103,7 +105,8 @@ func TestSessionOnSlowLinkDoesNotDelayOrders(t *testing.T) {
 		}
 	}
 	slices.Sort(times)
-	if t.Logf("from the write to the confirmed change: %v", times); times[len(times)/2] > 200*time.Millisecond {
+	t.Logf("from the write to the confirmed change: %v", times)
+	if times[len(times)/2] > 200*time.Millisecond {
 		t.Error("the median is above 200 ms")
 	}
 }

@@ -108,7 +108,8 @@ func (r *rig) expectSameUsageAfter(kill func() func()) (restart func()) {
 	const sampled = 5 * time.Minute // bytes are sampled, and hours and days begin, at its multiples
 	if len(after) == len(before) && !began.Truncate(sampled).Equal(time.Now().Truncate(sampled)) {
 		for i := range after {
-			after[i].Bytes, after[i].HostHours = min(after[i].Bytes, before[i].Bytes), min(after[i].HostHours, before[i].HostHours)
+			after[i].Bytes = min(after[i].Bytes, before[i].Bytes)
+			after[i].HostHours = min(after[i].HostHours, before[i].HostHours)
 		}
 	}
 	if len(after) < len(before) || len(after) == len(before) && !slices.Equal(after, before) {

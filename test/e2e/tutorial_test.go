@@ -18,7 +18,8 @@ import (
 func TestClusterTutorialWorksOnFourMachines(t *testing.T) {
 	t.Parallel()
 	machines := tutorialMachines(t)
-	printed, ran := "", 0
+	printed := ""
+	ran := 0
 	for _, b := range pages.Written(t, repository) {
 		if b.Page != "docs/tutorial/cluster.md" {
 			continue
@@ -47,7 +48,8 @@ func TestClusterTutorialWorksOnFourMachines(t *testing.T) {
 func tutorialMachines(t *testing.T) map[string]*guest.Guest {
 	t.Helper()
 	guest.Require(t)
-	bin, dist := testenv.Programs(t), t.TempDir()
+	bin := testenv.Programs(t)
+	dist := t.TempDir()
 	if err := site.Pack(t.Context(), repository, "1.0.0", dist, bin+"/muster", bin+"/muster-agent"); err != nil {
 		t.Fatal(err)
 	}
@@ -55,9 +57,11 @@ func tutorialMachines(t *testing.T) map[string]*guest.Guest {
 	if err != nil || len(packages) != 1 {
 		t.Fatalf("packages of the server: %q, %v", packages, err)
 	}
-	network, debs := guest.NewNetwork(t), guest.NewRepo(t)
+	network := guest.NewNetwork(t)
+	debs := guest.NewRepo(t)
 	debs.Fetch(t, "curl", "openssl", "ca-certificates")
-	machines, hosts := map[string]*guest.Guest{}, "127.0.0.1 localhost\n"
+	machines := map[string]*guest.Guest{}
+	hosts := "127.0.0.1 localhost\n"
 	for _, name := range []string{"n1", "n2", "n3", "web1"} {
 		machines[name] = guest.Boot(t, guest.Options{Hostname: name, Network: network, OutboundOnly: name == "web1"})
 		hosts += machines[name].Address + " " + name + ".example.com " + name + "\n"

@@ -223,7 +223,8 @@ func (a *Aged) changeSetting(ctx context.Context, n int) error {
 	order, _ := state.Get[model.Order](view, change.Order)
 	catalog, _ := state.Content(view, a.org, change.Catalogs[0].Digest)
 	original := original{change: change, order: order, catalog: catalog, host: Name(0), file: lookup.WithTasks(view, change).Tasks[0].Content}
-	if original.text, _ = state.Content(view, a.org, original.file); !bytes.Contains(original.text, []byte(original.host)) {
+	original.text, _ = state.Content(view, a.org, original.file)
+	if !bytes.Contains(original.text, []byte(original.host)) {
 		return fmt.Errorf("the first task of %q writes no file with the name of its host", change.Description)
 	}
 	return a.eachHost(ctx, a.planned, len(a.hosts), func(tx *state.Tx, i int) error { return original.copyTo(tx, a.hosts[i]) })
@@ -242,12 +243,19 @@ func (o original) copyTo(tx *state.Tx, h *model.HostRow) error {
 	if err != nil {
 		return err
 	}
-	change, order := *o.change, *o.order
+	change := *o.change
+	order := *o.order
 	change.Catalogs = slices.Clone(change.Catalogs)
 	change.Catalogs[0].Digest, err = state.PutList(tx, h.OrgID, bytes.ReplaceAll(o.catalog, []byte(o.file), []byte(file)))
 	counter, _ := state.Edit[model.ChangeCounter](tx, h.ID)
-	change.ID, change.HostID, change.OrderNum, change.Order = model.NewID(), h.ID, counter.Next, model.NewID()
-	order.ID, order.HostID, order.AgentID, order.ChangeID = change.Order, h.ID, agentOf(h), change.ID
+	change.ID = model.NewID()
+	change.HostID = h.ID
+	change.OrderNum = counter.Next
+	change.Order = model.NewID()
+	order.ID = change.Order
+	order.HostID = h.ID
+	order.AgentID = agentOf(h)
+	order.ChangeID = change.ID
 	counter.Next++
 	return errors.Join(err, state.Put(tx, &change), state.Put(tx, &order), state.Put(tx, counter))
 }
@@ -283,9 +291,13 @@ func copyVersion(tx *state.Tx, from, to *model.HostRow, command string) error {
 	head, _ := state.Get[model.DocumentHistory](tx.Before(), source.History)
 	last, _ := state.Get[model.DocumentVersionRow](tx.Before(), model.DocumentVersionKey(head.ID, head.Latest-1))
 	d := &model.DocumentRow{OrgID: to.OrgID, HostID: to.ID, Command: command, Latest: own.Latest, Checked: source.Checked, History: cmp.Or(own.History, model.NewID())}
-	d.Latest.Version, d.Latest.Execution = source.Latest.Version, source.Latest.Execution
-	history, version := *head, *last
-	history.ID, history.Document, version.History = d.History, d.Key(), d.History
+	d.Latest.Version = source.Latest.Version
+	d.Latest.Execution = source.Latest.Execution
+	history := *head
+	version := *last
+	history.ID = d.History
+	history.Document = d.Key()
+	version.History = d.History
 	return errors.Join(state.Put(tx, d), state.Put(tx, &history), state.Put(tx, &version))
 }
 

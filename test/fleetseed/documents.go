@@ -14,7 +14,9 @@ const syllables = "acl apt attr audit bind blk cap crypt curl dbus edit elf expa
 
 // words returns a source of names and numbers that is the same for the same seed.
 func words(seed int) (*rand.Rand, func() string) {
-	r, parts := rand.New(rand.NewPCG(uint64(seed), 1)), strings.Fields(syllables) //nolint:gosec // no secret
+	//nolint:gosec // no secret
+	r := rand.New(rand.NewPCG(uint64(seed), 1))
+	parts := strings.Fields(syllables)
 	return r, func() string { return parts[r.IntN(len(parts))] + parts[r.IntN(len(parts))] }
 }
 

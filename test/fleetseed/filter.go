@@ -37,7 +37,8 @@ func (d *filteredDatabase) Write(entries iter.Seq2[[]byte, []byte]) error {
 	return d.Database.Write(func(yield func(key, value []byte) bool) {
 		for key, value := range entries {
 			word, bits := d.bitsOf(key)
-			if word.Or(bits); !yield(key, value) {
+			word.Or(bits)
+			if !yield(key, value) {
 				return
 			}
 		}

@@ -80,7 +80,8 @@ func (s *seeder) createShared(tx *state.Tx, organization string) error {
 	if err != nil {
 		return err
 	}
-	s.orgID, s.digests = org.ID, make([]string, len(s.packages))
+	s.orgID = org.ID
+	s.digests = make([]string, len(s.packages))
 	for i, content := range s.packages {
 		if s.digests[i], err = state.PutContent(tx, org.ID, content); err != nil {
 			return err
@@ -133,8 +134,10 @@ func (s *seeder) createHost(tx *state.Tx, i int) error {
 func putChange(tx *state.Tx, h *model.HostRow, failed bool) error {
 	tasks := []model.Task{{Description: "Apply service nginx", Collection: model.TypeServices, Resource: "nginx", Verb: "apply"}}
 	digest, err := state.PutContent(tx, h.OrgID, model.ToJSON(tasks))
-	if tasks[0].Status = model.TaskOK; failed {
-		tasks[0].Status, tasks[0].Error = model.TaskError, "exit status 1"
+	tasks[0].Status = model.TaskOK
+	if failed {
+		tasks[0].Status = model.TaskError
+		tasks[0].Error = "exit status 1"
 	}
 	change := &model.Change{
 		ID: model.NewID(), OrgID: h.OrgID, HostID: h.ID, Description: "Install application", Created: tx.Now(), Done: true,

@@ -88,7 +88,8 @@ func uniqueName(prefix string) string {
 
 func (g *Guest) boot(dir, base string, o Options) error {
 	g.Root = filepath.Join(dir, "root")
-	upper, work := filepath.Join(dir, "upper"), filepath.Join(dir, "work")
+	upper := filepath.Join(dir, "upper")
+	work := filepath.Join(dir, "work")
 	for _, d := range []string{g.Root, upper, work} {
 		if err := os.Mkdir(d, 0o755); err != nil {
 			return err
@@ -157,9 +158,11 @@ func (g *Guest) start(dir string, argv []string) error {
 func (g *Guest) launch() error {
 	g.nspawn = exec.Command(g.argv[0], g.argv[1:]...)
 	g.nspawn.Env = append(os.Environ(), "SYSTEMD_NSPAWN_API_VFS_WRITABLE=network") // /proc/sys/net: each guest has its own network
-	g.nspawn.Stdout, g.nspawn.Stderr = g.log, g.log
+	g.nspawn.Stdout = g.log
+	g.nspawn.Stderr = g.log
 	g.nspawn.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Pdeathsig: syscall.SIGKILL}
-	started, exited := make(chan error), g.exited
+	started := make(chan error)
+	exited := g.exited
 	go func() {
 		runtime.LockOSThread() // Pdeathsig is sent when the thread that started the process ends
 		defer runtime.UnlockOSThread()
@@ -198,7 +201,8 @@ func (g *Guest) waitUntilBooted() error {
 			return fmt.Errorf("not up after %v: %s", bootLimit, last)
 		case <-tick.C:
 		}
-		if g.pid = child(g.nspawn.Process.Pid); g.pid == 0 {
+		g.pid = child(g.nspawn.Process.Pid)
+		if g.pid == 0 {
 			continue
 		}
 		if _, err := os.Stat(fmt.Sprintf("/proc/%d/root%s", g.pid, bootedFile)); err == nil {
@@ -208,7 +212,8 @@ func (g *Guest) waitUntilBooted() error {
 			continue
 		}
 		out, _ := g.Run("systemctl", "is-system-running")
-		if last = strings.TrimSpace(out); last == "running" {
+		last = strings.TrimSpace(out)
+		if last == "running" {
 			return nil
 		}
 		if last == "degraded" {
@@ -312,7 +317,8 @@ func (g *Guest) RunInside(t *testing.T) {
 	cmd := g.Command(name, "-test.v", "-test.run", "^"+t.Name()+"$", "-test.timeout", flag.Lookup("test.timeout").Value.String())
 	cmd.Env = append(cmd.Env, insideVariable+"=1", "CI="+os.Getenv("CI"), "MUSTER_ALL_FAULTS="+os.Getenv("MUSTER_ALL_FAULTS"))
 	var out bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &out, &out
+	cmd.Stdout = &out
+	cmd.Stderr = &out
 	err = cmd.Run()
 	t.Logf("inside the guest:\n%s", out.String())
 	if err != nil || !strings.Contains(out.String(), "--- PASS: "+t.Name()) {
@@ -359,7 +365,8 @@ func (g *Guest) Down() bool {
 // Start boots a guest again that is down. It gets another boot id.
 func (g *Guest) Start(t testing.TB) {
 	t.Helper()
-	g.pid, g.exited = 0, make(chan struct{})
+	g.pid = 0
+	g.exited = make(chan struct{})
 	if err := errors.Join(g.launch(), g.waitUntilBooted()); err != nil {
 		t.Fatalf("boot the guest again: %v\n%s", err, g.console())
 	}

@@ -64,7 +64,8 @@ func TestGuestInstallsFromRepo(t *testing.T) {
 func TestCloseRemovesEverything(t *testing.T) {
 	t.Parallel()
 	g := Boot(t, Options{})
-	root, name := g.Root, g.Name
+	root := g.Root
+	name := g.Name
 	g.Close()
 	if _, err := os.Stat(filepath.Join(root, "etc")); err == nil {
 		t.Error("the root is still mounted")

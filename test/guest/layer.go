@@ -57,7 +57,9 @@ func createLayer(layer, base, name, script string) error {
 
 // runOnOverlay runs a script on an overlay of lower, with the host's network. It returns the directory below dir that has the changes.
 func runOnOverlay(dir, lower, script string, args ...string) (upper string, err error) {
-	root, upper, work := dir+"/root", dir+"/upper", dir+"/work"
+	root := dir + "/root"
+	upper = dir + "/upper"
+	work := dir + "/work"
 	if err := errors.Join(os.Mkdir(root, 0o755), os.Mkdir(upper, 0o755), os.Mkdir(work, 0o755)); err != nil {
 		return "", err
 	}

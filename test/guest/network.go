@@ -93,7 +93,8 @@ func (n *Network) addHost(h *Host) error {
 	if number > 250 {
 		return errors.New("the network is full")
 	}
-	h.Address, h.Port = fmt.Sprintf("%s%d", subnet, number), fmt.Sprintf("p%d", number)
+	h.Address = fmt.Sprintf("%s%d", subnet, number)
+	h.Port = fmt.Sprintf("p%d", number)
 	return ip(
 		"netns add "+h.Name,
 		"link add "+h.Port+" netns "+n.Name+" type veth peer name eth0 netns "+h.Name,

@@ -207,7 +207,8 @@ func (r *Repo) Sign(t testing.TB) (key string) {
 	run := func(name string, args ...string) []byte {
 		t.Helper()
 		cmd := exec.Command(name, args...)
-		cmd.Dir, cmd.Env = r.Dir, append(os.Environ(), "GNUPGHOME="+home)
+		cmd.Dir = r.Dir
+		cmd.Env = append(os.Environ(), "GNUPGHOME="+home)
 		out, err := cmd.Output()
 		if err != nil {
 			t.Fatalf("%s %v: %v", name, args, err)

@@ -124,7 +124,8 @@ func (h *Hypervisor) launch() error {
 		enter += "echo 0 >'" + group + "/cgroup.procs'; "
 	}
 	h.cmd = exec.Command("sh", "-ec", enter+`exec unshare --cgroup sh -c "$@"`, "sh", daemonScript, "sh", h.dir, cache)
-	h.cmd.Stdout, h.cmd.Stderr = log, log
+	h.cmd.Stdout = log
+	h.cmd.Stderr = log
 	h.cmd.SysProcAttr = &syscall.SysProcAttr{
 		Setsid: true, Pdeathsig: syscall.SIGKILL, Cloneflags: syscall.CLONE_NEWNS | syscall.CLONE_NEWNET | syscall.CLONE_NEWPID,
 	}
@@ -258,7 +259,8 @@ func (h *Hypervisor) kill() {
 		<-h.exited
 	}
 	h.walkGroups(func(dir string) { _ = os.Remove(dir) })
-	h.cmd, h.groups = nil, nil
+	h.cmd = nil
+	h.groups = nil
 }
 
 // walkGroups visits the daemon's control groups, children first.

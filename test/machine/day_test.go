@@ -114,7 +114,8 @@ func (r *rig) setConnected(up bool) {
 func (r *rig) driftHistory() map[string]string {
 	var entries []struct{ Message string }
 	r.must(json.Unmarshal([]byte(r.muster("host", "timeline", host, "--kind", "drift", "--limit", "1000", "-o", "json")), &entries))
-	history, form := map[string]string{}, regexp.MustCompile(`^applications/([^ :]+)(?: has (d)rifted| was (c)orrected|(.*))`)
+	history := map[string]string{}
+	form := regexp.MustCompile(`^applications/([^ :]+)(?: has (d)rifted| was (c)orrected|(.*))`)
 	for _, e := range entries {
 		parts := form.FindStringSubmatch(e.Message)
 		history[parts[1]] += strings.Join(parts[2:], "")
@@ -135,12 +136,17 @@ func TestDayInAMinute(t *testing.T) {
 	r.muster("drift", "mode", "enforce", "--backoff", "1s", "--attempts", "20")
 	subjects := r.describeDay()
 
-	want, connected, pace := map[string]string{}, true, time.Tick(dayPace)
-	deviations, offline, nextSwitch := 0, 0, 8
+	want := map[string]string{}
+	connected := true
+	pace := time.Tick(dayPace)
+	deviations := 0
+	offline := 0
+	nextSwitch := 8
 	for i := range dayActs {
 		<-pace
 		if i == nextSwitch {
-			connected, nextSwitch = !connected, i+8+random.IntN(12)
+			connected = !connected
+			nextSwitch = i + 8 + random.IntN(12)
 			r.setConnected(connected)
 		}
 		s := subjects[random.IntN(len(subjects))]

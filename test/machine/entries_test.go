@@ -64,7 +64,8 @@ func TestResourceOfEachCollectionIsInstalledWatchedAndRemoved(t *testing.T) {
 			t.Fatalf("add a resource of %s to sampleEntries", d.Name)
 		}
 		entries = append(entries, fmt.Sprintf(`{"collection": %q, "name": "sample", "attributes": %s}`, d.Name, cmp.Or(sample.attributes, d.Example)))
-		drifts, ids = append(drifts, sample.drift), append(ids, "applications/shop/"+d.Name+"/sample")
+		drifts = append(drifts, sample.drift)
+		ids = append(ids, "applications/shop/"+d.Name+"/sample")
 	}
 	r.create(`{"name": "shop", "users": [{"name": "deploy"}], "directories": [{"name": "cache", "path": "/srv/cache", "mode": "755"}],
 		"parameters": [{"name": "port", "key": "port", "value": 8080}, {"name": "token", "key": "token", "schema": {"secret": true}}],

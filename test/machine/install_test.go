@@ -131,7 +131,8 @@ func TestInstallScriptInstallsUpgradesAndRemovesAgent(t *testing.T) {
 func TestPackagesInstallUpgradeAndRemove(t *testing.T) {
 	guest.Require(t)
 	t.Parallel()
-	r, dist := &rig{t: t}, t.TempDir()
+	r := &rig{t: t}
+	dist := t.TempDir()
 	bin := testenv.Programs(t)
 	r.pack("v1.1.0-rc1", dist+"/old", bin+"/muster", bin+"/muster-agent")
 	r.pack("v1.1.0", dist+"/new", bin+"/muster", r.compileAgent("1.1.0", "amd64"), r.compileAgent("1.1.0", "arm64"))

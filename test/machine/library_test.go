@@ -90,9 +90,11 @@ func readTrial(t *testing.T, name string) (c trial) {
 	if err := d.Decode(&c); err != nil {
 		t.Fatal(err)
 	}
-	drifts, sets := false, false
+	drifts := false
+	sets := false
 	for _, s := range c.Steps {
-		drifts, sets = drifts || s.Drift != "", sets || !s.Set.IsZero() && s.Fails == ""
+		drifts = drifts || s.Drift != ""
+		sets = sets || !s.Set.IsZero() && s.Fails == ""
 	}
 	if !drifts || !sets || c.Answers == "" || c.Uninstalled == "" {
 		t.Fatal("a trial needs answers, a step with drift, a step with set, and uninstalled")
@@ -164,7 +166,8 @@ func (r *rig) setAll(settings yaml.Node, fails string) {
 // certificate gives the guest /root/certificate.pem, and returns what puts it and its key into JSON.
 func (r *rig) certificate() *strings.Replacer {
 	r.t.Helper()
-	cert, key := filepath.Join(r.dir, "certificate.pem"), filepath.Join(r.dir, "key.pem")
+	cert := filepath.Join(r.dir, "certificate.pem")
+	key := filepath.Join(r.dir, "key.pem")
 	if _, err := os.Stat(cert); err != nil {
 		r.must(exec.Command("openssl", "req", "-x509", "-nodes", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-subj", "/CN=localhost",
 			"-addext", "subjectAltName=DNS:localhost", "-out", cert, "-keyout", key).Run())
@@ -184,7 +187,8 @@ func (r *rig) passes(script string) {
 	end := time.Now().Add(limit / 4)
 	var failure error
 	r.wait(script, func() error {
-		if _, failure = r.guest.Run("sh", "-exc", script); time.Now().After(end) {
+		_, failure = r.guest.Run("sh", "-exc", script)
+		if time.Now().After(end) {
 			return nil
 		}
 		return failure

@@ -153,7 +153,8 @@ func TestCopiedMachineCannotActAsTheOriginal(t *testing.T) {
 	shared := r.manyUseToken()
 	r.bootWithService(host, shared)
 	r.startService(host)
-	original, originalID := r.guest, r.sh("cat /etc/machine-id")
+	original := r.guest
+	originalID := r.sh("cat /etc/machine-id")
 	r.bootWithService("web2", shared)
 	const state = "/var/lib/muster-agent"
 	r.must(os.CopyFS(r.guest.Root+state, os.DirFS(original.Root+state)))

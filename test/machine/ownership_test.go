@@ -24,7 +24,8 @@ func (r *rig) predicted(verb string, args ...string) string {
 	r.t.Helper()
 	var out string
 	r.wait("the agent's response", func() error { // a busy machine may miss the deadline
-		if out = r.muster(append([]string{"host", verb, host, "--dry-run"}, args...)...); strings.Contains(out, "warning:") {
+		out = r.muster(append([]string{"host", verb, host, "--dry-run"}, args...)...)
+		if strings.Contains(out, "warning:") {
 			return errors.New(out)
 		}
 		return nil
@@ -138,7 +139,8 @@ func installedDebs(prefix string) string {
 }
 
 func TestUninstallOfPackagesAndServices(t *testing.T) {
-	r, repo := start(t), guest.NewRepo(t)
+	r := start(t)
+	repo := guest.NewRepo(t)
 	conf := func(version string) guest.Deb {
 		return guest.Deb{Name: "t-conf", Version: version, Files: map[string]string{"/etc/t-a": version, "/etc/t-b": version, "/etc/t-c": version}}
 	}

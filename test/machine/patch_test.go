@@ -40,7 +40,8 @@ type farm struct {
 
 func startFarm(t *testing.T) *farm {
 	f := &farm{rig: startNode(t)}
-	f.main, f.security = guest.NewRepo(t), guest.NewRepo(t)
+	f.main = guest.NewRepo(t)
+	f.security = guest.NewRepo(t)
 	f.main.Add(t, guest.Deb{Name: "tls", Version: "1.0"}, guest.Deb{Name: "stated", Version: "1.0"}, f.worker("1.0"))
 	f.security.Add(t, guest.Deb{Name: "unused", Version: "1.0"})
 	f.publish()
@@ -60,7 +61,8 @@ func startFarm(t *testing.T) *farm {
 	token, err := f.site.EnrollToken(t.Context(), 3)
 	f.must(err)
 	for i := range 3 {
-		web, url := *f.rig, "http://"+f.net.Address+":8099"
+		web := *f.rig
+		url := "http://" + f.net.Address + ":8099"
 		web.guest = guest.Boot(t, guest.Options{Network: f.net, Hostname: fmt.Sprint("web", i+1)})
 		f.main.UseURL(t, web.guest, url+"/main")
 		web.write("/etc/apt/sources.list.d/security.list", "deb [trusted=yes] "+url+"/security ./\n")
@@ -138,7 +140,10 @@ func (f *farm) underLoad() (stop func()) {
 	}
 	proxy := f.net.Command("haproxy", "-db", "-f", f.local("haproxy.cfg", config))
 	f.must(proxy.Start())
-	f.t.Cleanup(func() { _, _ = proxy.Process.Kill(), proxy.Wait() })
+	f.t.Cleanup(func() {
+		_ = proxy.Process.Kill()
+		_ = proxy.Wait()
+	})
 	cl := &http.Client{Timeout: limit, Transport: &http.Transport{
 		DisableKeepAlives: true, DialContext: func(_ context.Context, _, address string) (net.Conn, error) { return f.net.Dial(address) },
 	}}
@@ -161,11 +166,14 @@ func (f *farm) underLoad() (stop func()) {
 		return nil
 	})
 	ctx, cancel := context.WithCancel(f.t.Context())
-	requests, failed, fewest := 0, 0, len(f.webs)
+	requests := 0
+	failed := 0
+	fewest := len(f.webs)
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		for tick := time.Tick(20 * time.Millisecond); ctx.Err() == nil; <-tick {
-			if requests++; !serves(f.net.Address + ":8098") {
+			requests++
+			if !serves(f.net.Address + ":8098") {
 				failed++
 			}
 			fewest = min(fewest, len(f.webs)-len(down(down(f.webs)))) // asked twice, since one may return while the next is asked
@@ -184,7 +192,8 @@ func (f *farm) underLoad() (stop func()) {
 func TestWebServersArePatchedAndRebootedOneAtATime(t *testing.T) {
 	f := startFarm(t)
 	for _, part := range []func(*farm){listsUpdates, patchesInWaves, patchesWithoutOtherRights, staysUpAfterFailedInstallation, stopsAtHostThatStaysDown} {
-		if part(f); t.Failed() {
+		part(f)
+		if t.Failed() {
 			return
 		}
 	}
@@ -205,7 +214,8 @@ func listsUpdates(f *farm) {
 	f.mirrorDown.Store(false)
 	out := f.muster("host", "patch", "-q", "*", "--security", "--dry-run")
 	f.t.Log(out)
-	if f.contains(out, "the same on 3 hosts", "tls 1.0 -> 1.1"); strings.Contains(out, "worker") {
+	f.contains(out, "the same on 3 hosts", "tls 1.0 -> 1.1")
+	if strings.Contains(out, "worker") {
 		f.t.Error("the plan has an update that is not for security")
 	}
 	f.waitHosts("updates:security reboot:no", "web1 web2 web3")
@@ -221,11 +231,13 @@ func patchesInWaves(f *farm) {
 	stop := f.underLoad()
 	_, reboots, err := f.withFirmware(nil, "host", "patch", "-q", "*", "--security", "--reboot", "if-needed", "--batch", "1", "--wait",
 		"--check", "systemctl is-active web")
-	if stop(); err != nil || !slices.Equal(reboots, []int{1, 1, 1}) {
+	stop()
+	if err != nil || !slices.Equal(reboots, []int{1, 1, 1}) {
 		f.t.Fatalf("the hosts rebooted %v times: %v", reboots, err)
 	}
 	out := f.muster("rollout", "hosts", "-o", "csv")
-	if f.t.Log(out); strings.Count(out, "tls=1.0,tls=1.1,done,passed") != 3 {
+	f.t.Log(out)
+	if strings.Count(out, "tls=1.0,tls=1.1,done,passed") != 3 {
 		f.t.Error("the report lacks versions, reboots or checks")
 	}
 	f.waitHosts("updates:any reboot:no state:in-sync", "web1 web2 web3")
@@ -259,7 +271,8 @@ func staysUpAfterFailedInstallation(f *farm) {
 	f.main.Add(f.t, guest.Deb{Name: "tls", Version: "1.2", Scripts: map[string]string{"postinst": "#!/bin/sh\ntouch /run/reboot-required\ntest -e /repaired\n"}})
 	f.publish()
 	out, reboots, err := f.withFirmware(nil, "host", "patch", "-q", "name:web1", "--reboot", "always", "--wait")
-	if f.contains(out, "a reboot is pending"); err == nil || reboots[0] != 0 {
+	f.contains(out, "a reboot is pending")
+	if err == nil || reboots[0] != 0 {
 		f.t.Fatalf("the host rebooted %d times: %v", reboots[0], err)
 	}
 	f.contains(f.muster("rollout", "hosts", "-o", "csv"), "tls=1.1,tls=1.2,pending")
@@ -274,7 +287,8 @@ func staysUpAfterFailedInstallation(f *farm) {
 func stopsAtHostThatStaysDown(f *farm) {
 	web1 := f.webs[0]
 	out, reboots, err := f.withFirmware(web1, "host", "reboot", "-q", "name:web1,web2", "--batch", "1", "--reboot-timeout", "5s", "--wait")
-	if f.contains(out, "not back from its reboot within 5s", "1 failed, 1 pending"); err == nil || !slices.Equal(reboots, []int{1, 0, 0}) {
+	f.contains(out, "not back from its reboot within 5s", "1 failed, 1 pending")
+	if err == nil || !slices.Equal(reboots, []int{1, 0, 0}) {
 		f.t.Fatalf("the hosts rebooted %v times: %v", reboots, err)
 	}
 	web1.guest.Start(f.t)

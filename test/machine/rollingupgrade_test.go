@@ -53,7 +53,9 @@ func TestRollingUpgradeLosesNoRequestAndRepeatsNoStep(t *testing.T) {
 	stop := lb.sendRequests()
 	var out strings.Builder
 	run := r.net.Command(filepath.Join(r.bin, "muster"), "rollout", "orchestration", "run", "upgrade", "--wait", "--timeout", "20m")
-	run.Env, run.Stdout, run.Stderr = r.asAdministrator().Env, &out, &out
+	run.Env = r.asAdministrator().Env
+	run.Stdout = &out
+	run.Stderr = &out
 	r.must(run.Start())
 	wait := sync.OnceValue(run.Wait)
 	t.Cleanup(func() { _, _ = run.Process.Kill(), wait(); t.Log(out.String()) })
@@ -72,7 +74,8 @@ func TestRollingUpgradeLosesNoRequestAndRepeatsNoStep(t *testing.T) {
 
 // startRollingUpgrade applies the example, and enrolls its balancer and three web servers.
 func (r *rig) startRollingUpgrade(repo *guest.Repo) (lb *rig, webs []*rig) {
-	r.site.Org, r.site.Env = "acme", "Prod"
+	r.site.Org = "acme"
+	r.site.Env = "Prod"
 	r.must(os.CopyFS(filepath.Join(r.dir, "site"), os.DirFS("../../examples/rolling-upgrade")))
 	r.muster("apply", "-f", "site", "--wait")
 	enroll := func(name, role string) *rig {
@@ -133,7 +136,8 @@ func (r *rig) sendRequests() (stop func()) {
 	return func() {
 		cancel()
 		wg.Wait()
-		if r.t.Logf("%d of %d requests failed", len(failures), requests); len(failures) > 0 {
+		r.t.Logf("%d of %d requests failed", len(failures), requests)
+		if len(failures) > 0 {
 			r.t.Errorf("the first failure: %s", failures[0])
 		}
 	}

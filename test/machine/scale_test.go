@@ -35,7 +35,8 @@ type largeHost struct {
 
 // The host has 2,000 resources, or 10,000 with MUSTER_LARGE_HOST=1.
 func TestThousandsOfResourcesSurviveKillsOfAgent(t *testing.T) {
-	h, full := &largeHost{rig: start(t), apps: 4}, os.Getenv("MUSTER_LARGE_HOST") != ""
+	h := &largeHost{rig: start(t), apps: 4}
+	full := os.Getenv("MUSTER_LARGE_HOST") != ""
 	if full {
 		h.apps = 20
 	}
@@ -61,7 +62,8 @@ func TestThousandsOfResourcesSurviveKillsOfAgent(t *testing.T) {
 	var drifted, script []string
 	for i, n := range rand.Perm(h.apps * largeFiles)[:100] {
 		path := largePath(n/largeFiles, n%largeFiles)
-		drifted, script = append(drifted, path), append(script, []string{"rm ", "chmod 600 ", "echo changed > "}[i%3]+path)
+		drifted = append(drifted, path)
+		script = append(script, []string{"rm ", "chmod 600 ", "echo changed > "}[i%3]+path)
 	}
 	h.sh(strings.Join(script, "\n"))
 	h.kill()
@@ -164,7 +166,9 @@ func (h *largeHost) checkLongHistory() {
 	}
 	changes, err := h.api.ListChanges(h.t.Context(), h.site.Org, h.site.Env, host, client.WithShowProcessed(true))
 	h.must(err)
-	if first, last := changes.Items[0], changes.Items[changes.Count-1]; len(first.Tasks) > 1 || len(last.Tasks) != 10_000 || last.OrderNum != h.seen {
+	first := changes.Items[0]
+	last := changes.Items[changes.Count-1]
+	if len(first.Tasks) > 1 || len(last.Tasks) != 10_000 || last.OrderNum != h.seen {
 		h.t.Errorf("change %d is listed with %d tasks, change %d with %d", first.OrderNum, len(first.Tasks), last.OrderNum, len(last.Tasks))
 	}
 }

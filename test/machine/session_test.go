@@ -82,8 +82,10 @@ func (r *sessionRig) background(args ...string) *running {
 	out, err := os.CreateTemp(r.dir, "output")
 	r.must(err)
 	defer out.Close()
-	cmd, c := r.asAdministrator(args...), &running{r: r, out: out.Name(), done: make(chan struct{})}
-	cmd.Stdout, cmd.Stderr = out, out
+	cmd := r.asAdministrator(args...)
+	c := &running{r: r, out: out.Name(), done: make(chan struct{})}
+	cmd.Stdout = out
+	cmd.Stderr = out
 	c.in, err = cmd.StdinPipe()
 	r.must(errors.Join(err, cmd.Start()))
 	go func() {
@@ -119,7 +121,8 @@ func (c *running) expect(parts ...string) {
 		default:
 		}
 		out, _ := os.ReadFile(c.out)
-		if last = lacks(string(out), parts...); ended {
+		last = lacks(string(out), parts...)
+		if ended {
 			return nil
 		}
 		return last
@@ -225,7 +228,9 @@ func (r *sessionRig) createUser(name, group, org string) string {
 
 func (r *sessionRig) checkRights() {
 	r.muster("organization", "create", "rival")
-	user, auditor, rival := r.createUser("uwe", "users", r.site.Org), r.createUser("aude", "auditors", r.site.Org), r.createUser("rita", "admin", "rival")
+	user := r.createUser("uwe", "users", r.site.Org)
+	auditor := r.createUser("aude", "auditors", r.site.Org)
+	rival := r.createUser("rita", "admin", "rival")
 	shell := r.shell("deploy", strings.Fields(user)...)
 	shell.typeLine("sleep 4321 & trap '' HUP; while :; do sleep 1234; done")
 	r.waitSh("pgrep -f '^sleep 1234'")
@@ -299,7 +304,8 @@ func (r *sessionRig) recordReboot() {
 	shell.expect("the session has ended")
 	var s model.HostSession
 	r.wait("a copy of the recording", func() error {
-		if s = r.newestSession(); s.Copy == "" {
+		s = r.newestSession()
+		if s.Copy == "" {
 			return fmt.Errorf("%+v", s)
 		}
 		return nil

@@ -20,7 +20,8 @@ import (
 // One apply of examples/shop makes HAProxy serve the pages of three hosts. A fourth joins them by its token, and leaves with its label.
 func TestShopBalancesOverTheHostsOfItsRole(t *testing.T) {
 	r := startNode(t)
-	r.site.Org, r.site.Env = "acme", "Prod"
+	r.site.Org = "acme"
+	r.site.Env = "Prod"
 	r.muster("organization", "create", "acme")
 	r.muster("environment", "create", "Prod")
 	r.must(os.CopyFS(filepath.Join(r.dir, "shop"), os.DirFS("../../examples/shop")))

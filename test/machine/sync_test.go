@@ -9,7 +9,8 @@ import (
 
 func TestHostIsInSyncOnlyIfItIs(t *testing.T) {
 	r := start(t)
-	show, list := []string{"host", "show", host, "-o", "wide"}, []string{"drift", "list", host, "--diff"}
+	show := []string{"host", "show", host, "-o", "wide"}
+	list := []string{"drift", "list", host, "--diff"}
 	r.install(`{"name":"web","files":[{"name":"site","path":"/etc/nginx/site.conf","mode":"644"}],
 		"parameters":[{"name":"port","key":"port","value":80},{"name":"pw","key":"pw","value":"hunter1","schema":{"secret":true}}]}`,
 		"site", "listen ${port}\npassword ${pw}\none\ntwo\n")

@@ -55,7 +55,8 @@ func TestPackageManagerSurvivesStopAndKillOfAgent(t *testing.T) {
 	r.offerDebs(guest.Deb{Name: "slow", Version: "1", Scripts: map[string]string{"postinst": gatedScript}})
 	r.write("/etc/systemd/system/muster-agent.service.d/stop.conf", "[Service]\nTimeoutStopSec=200ms\nKillMode=control-group\n")
 	r.sh("systemctl daemon-reload; touch /root/closed")
-	app, result := r.create(`{"name":"a","packages":[{"name":"slow"}]}`), make(chan error, 1)
+	app := r.create(`{"name":"a","packages":[{"name":"slow"}]}`)
+	result := make(chan error, 1)
 	go func() {
 		_, err := r.tryMuster("host", "install", host, app, "--wait")
 		result <- err

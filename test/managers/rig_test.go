@@ -153,7 +153,8 @@ func (m machine) install(steps ...*wire.Step) (uninstall func(n int)) {
 		change := ledger.Change(all, unwatched, "uninstall", releases)
 		for i := range releases {
 			plan, err := change.Release(ctx, i)
-			if m.must(err); plan.Do != nil {
+			m.must(err)
+			if plan.Do != nil {
 				m.must(plan.Do(ctx))
 			}
 		}

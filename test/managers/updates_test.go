@@ -27,10 +27,12 @@ func patching(m machine) {
 		}
 		return
 	}
-	release, install := "-1", "exposed-1.0 plain-1.0 frozen-1.0 stated-1.0 greedy-1.0 bystander"
+	release := "-1"
+	install := "exposed-1.0 plain-1.0 frozen-1.0 stated-1.0 greedy-1.0 bystander"
 	command := map[string]string{"apt": "apt-get -y", "dnf": "dnf -y", "zypper": "zypper -n"}[m.manager]
 	if m.manager == "apt" {
-		release, install = "", strings.ReplaceAll(install, "-", "=")
+		release = ""
+		install = strings.ReplaceAll(install, "-", "=")
 	}
 	m.sh(updatesScript)
 	m.must(m.packages.Refresh(m.Context()))
@@ -76,7 +78,8 @@ func patching(m machine) {
 
 	m.sh("add_broken http://user:s3cret@127.0.0.1:1/t0ken")
 	doc = u.Read(m.Context(), true)
-	if m.Log(doc.Error); doc.Error == "" || strings.Contains(doc.Error, "s3cret") || strings.Contains(doc.Error, "t0ken") {
+	m.Log(doc.Error)
+	if doc.Error == "" || strings.Contains(doc.Error, "s3cret") || strings.Contains(doc.Error, "t0ken") {
 		m.Errorf("with a dead mirror, the error is %q", doc.Error)
 	}
 }

@@ -34,14 +34,16 @@ type rig struct {
 // startSite starts nodes, and creates the site's organization and environment.
 func startSite(t *testing.T, cfg site.Config) rig {
 	t.Helper()
-	cfg.Bin, cfg.Admin = testenv.Programs(t), true
+	cfg.Bin = testenv.Programs(t)
+	cfg.Admin = true
 	s, err := site.Start(t.Context(), cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
 		for _, n := range s.Nodes {
-			if n.Kill(); t.Failed() {
+			n.Kill()
+			if t.Failed() {
 				t.Logf("== %s\n%s", n.Name, n.Tail())
 			}
 		}
@@ -127,12 +129,16 @@ func TestNodeHasTheDocumentedMetrics(t *testing.T) {
 	t.Parallel()
 	r := startSite(t, site.Config{Dir: t.TempDir(), Nodes: 1, Args: []string{"--trusted-proxies", "127.0.0.1", "--log-level", "warn"}})
 	r.wait("the documented metrics", func() (bool, error) {
-		if got, want := families(r.scrape(0)), documented(t, ofNode); !slices.Equal(got, want) {
+		got := families(r.scrape(0))
+		want := documented(t, ofNode)
+		if !slices.Equal(got, want) {
 			return false, fmt.Errorf("the node has\n%s\nbut the reference\n%s", got, want)
 		}
 		return true, nil
 	})
-	if got, want := families(r.organizationMetrics()), documented(t, ofOrganization); !slices.Equal(got, want) {
+	got := families(r.organizationMetrics())
+	want := documented(t, ofOrganization)
+	if !slices.Equal(got, want) {
 		t.Errorf("an organization has\n%s\nbut the reference\n%s", got, want)
 	}
 	t.Run("each port has its own paths", func(t *testing.T) { checkPorts(t, r.Nodes[0]) })
@@ -173,13 +179,17 @@ func (r rig) checkSeries() {
 	for i := range 200 {
 		r.call("organizations.create", nil, map[string]string{"name": fmt.Sprint(marker, i)}, nil)
 	}
-	routes, placeholder := spec.Routes(), regexp.MustCompile(`\{[^}]*\}`)
+	routes := spec.Routes()
+	placeholder := regexp.MustCompile(`\{[^}]*\}`)
 	var g errgroup.Group
 	g.SetLimit(2) // the connections that the client keeps
 	for i := range 10_000 {
-		method, path := "GET", "/"+marker+rand.Text()
-		if route := routes[i/2%len(routes)]; i%2 == 0 {
-			method, path = route.Method, placeholder.ReplaceAllString(route.Pattern, marker+rand.Text())
+		method := "GET"
+		path := "/" + marker + rand.Text()
+		route := routes[i/2%len(routes)]
+		if i%2 == 0 {
+			method = route.Method
+			path = placeholder.ReplaceAllString(route.Pattern, marker+rand.Text())
 		}
 		g.Go(func() error { // from many addresses, since the errors of one are delayed
 			if status, body := send(r.t.Context(), method, r.Nodes[0].API()+path, "X-Forwarded-For", fmt.Sprintf("10.0.%d.%d", i/250, i%250)); status == 0 {

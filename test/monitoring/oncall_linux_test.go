@@ -159,7 +159,8 @@ func (p prometheus) fillDisk(n *site.Node, disk string) {
 func (p prometheus) loseNodes() {
 	leader, err := p.Leader(p.t.Context())
 	p.must(err)
-	first, second := p.Nodes[(leader+1)%3], p.Nodes[(leader+2)%3]
+	first := p.Nodes[(leader+1)%3]
+	second := p.Nodes[(leader+2)%3]
 	p.noticed("MusterNodeDown", instance(first), first.Kill, func() {
 		p.waitForData(`ALERTS{alertname="MusterNoFailureTolerance",alertstate="firing"}`)
 		p.noticed("MusterNoLeader", instance(p.Nodes[leader]), second.Kill, func() {

@@ -32,7 +32,8 @@ func needPrometheus(t *testing.T) {
 func promtool(t *testing.T, input string, args ...string) {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), "promtool", args...)
-	cmd.Dir, cmd.Stdin = rulesDir, strings.NewReader(input)
+	cmd.Dir = rulesDir
+	cmd.Stdin = strings.NewReader(input)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Errorf("promtool %s: %v\n%s", strings.Join(args, " "), err, out)
 	}
@@ -74,7 +75,8 @@ func (r rig) startPrometheus(config, rules string, replace ...string) prometheus
 		r.t.Fatal(err)
 	}
 	r.t.Cleanup(func() {
-		if server.Kill(); r.t.Failed() {
+		server.Kill()
+		if r.t.Failed() {
 			r.t.Logf("== prometheus\n%s", server.Tail())
 		}
 	})

@@ -138,11 +138,13 @@ func (r rig) wrongSettings() {
 		_, findings := r.Check(r.t.Context(), r.call(c.settings), spec(c.image, c.userData))
 		var named []string
 		for _, f := range findings {
-			if r.t.Log(f); !f.Temporary {
+			r.t.Log(f)
+			if !f.Temporary {
 				named = append(named, f.Setting)
 			}
 		}
-		if slices.Sort(named); strings.Join(named, " ") != c.want {
+		slices.Sort(named)
+		if strings.Join(named, " ") != c.want {
 			r.t.Errorf("got findings for %v, want %s", named, c.want)
 		}
 	}
@@ -177,7 +179,8 @@ func (r rig) settingsShapeTheInstance() {
 }
 
 func (r rig) listedLate() {
-	ctx, c := r.t.Context(), r.call(nil)
+	ctx := r.t.Context()
+	c := r.call(nil)
 	c.Handle, _ = r.Check(ctx, c, spec(moto.Image, "a"))
 	c.Begun = time.Now()
 	r.Hide(true)
@@ -190,7 +193,8 @@ func (r rig) listedLate() {
 	r.fails(r.Destroy(ctx, c), false, "may take until")
 	m, err := r.Create(ctx, c, spec(moto.Image, "a"))
 	r.must(err)
-	c.Handle, c.Properties = m.Handle, m.Properties
+	c.Handle = m.Handle
+	c.Properties = m.Properties
 	_, err = r.Status(ctx, c)
 	r.fails(err, false, "may take until")
 	r.Hide(false)
@@ -200,7 +204,8 @@ func (r rig) listedLate() {
 	r.Call("TerminateInstances", "InstanceId.1", m.Properties["ec2.instanceId"])
 	r.fails(r.Power(ctx, c, drivers.Start), true, "no longer exists")
 	m, err = r.Create(ctx, c, spec(moto.Image, "a"))
-	if r.fails(err, true, "was terminated"); m.State != drivers.Gone {
+	r.fails(err, true, "was terminated")
+	if m.State != drivers.Gone {
 		r.t.Errorf("a terminated instance is %s", m.State)
 	}
 }

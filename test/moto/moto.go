@@ -80,7 +80,8 @@ type Request struct {
 // New starts a cloud that ends with the test, with its proxy on listener. repository is the root of the source tree.
 func New(t testing.TB, repository string, listener net.Listener) *Cloud {
 	t.Helper()
-	bin, dir := testenv.Conda(t, "moto"), t.TempDir()
+	bin := testenv.Conda(t, "moto")
+	dir := t.TempDir()
 	c := &Cloud{t: t, launches: map[string]launch{}, seen: map[string]bool{}, admin: aws.Credentials{AccessKeyID: "none", SecretAccessKey: "none"}}
 	ports, err := freeport.Take("127.0.0.1", 1)
 	c.must(err)
@@ -236,7 +237,8 @@ func (c *Cloud) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 			c.launches[form.Get("ClientToken")] = launch{string(body), response}
 		}
 	}
-	if r.Done = true; c.breaks != nil && c.breaks(r) {
+	r.Done = true
+	if c.breaks != nil && c.breaks(r) {
 		panic(http.ErrAbortHandler)
 	}
 	w.WriteHeader(response.Code)

@@ -79,7 +79,8 @@ func File(t testing.TB, root, path string) Block {
 func parse(page string) (all []Block, err error) {
 	comment := regexp.MustCompile(`^# (?:in )?(/\S+)\n`)
 	var errs []error
-	open, blank := false, true
+	open := false
+	blank := true
 	for i, line := range strings.SplitAfter(page, "\n") {
 		kind, fence := strings.CutPrefix(strings.TrimSpace(line), "```")
 		switch {
@@ -87,7 +88,8 @@ func parse(page string) (all []Block, err error) {
 			if kind == "" {
 				errs = append(errs, fmt.Errorf("line %d: a code block needs a kind, like ```sh", i+1))
 			}
-			all, open = append(all, Block{Line: i + 1, Kind: kind}), true
+			all = append(all, Block{Line: i + 1, Kind: kind})
+			open = true
 		case fence:
 			b := &all[len(all)-1]
 			if m := comment.FindStringSubmatch(b.Text); m != nil {

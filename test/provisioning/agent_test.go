@@ -104,7 +104,8 @@ func TestAgentDriverKeepsTheContractWhenStreamsAreCut(t *testing.T) {
 	drivertest.Run(t, drivertest.Subject{
 		Driver: libvirt.AgentDriver{Driver: r.driver}, Spec: r.spec,
 		Call: func(c drivers.Call) drivers.Call {
-			c.Settings, c.Agent = encode(r.settings), agent
+			c.Settings = encode(r.settings)
+			c.Agent = agent
 			return c
 		},
 		Cut: func(n int) func() bool {
@@ -127,7 +128,8 @@ const (
 // nodes allow no platform of their own machine.
 func (r *rig) withNodesOutside(nodes int) (s *siteRig, inNetwork string) {
 	n := guest.NewNetwork(r.t)
-	s, inNetwork = &siteRig{rig: r, bin: testenv.Programs(r.t), dir: r.t.TempDir()}, "ip netns exec "+n.Name+" "
+	s = &siteRig{rig: r, bin: testenv.Programs(r.t), dir: r.t.TempDir()}
+	inNetwork = "ip netns exec " + n.Name + " "
 	r.run(append(r.Prefix(), "sh", "-ec", `ip link add uplink type veth peer name branch netns $0
 		ip addr add $2/24 dev uplink; ip link set uplink up; echo 1 >/proc/sys/net/ipv4/ip_forward
 		for chain in INPUT FORWARD; do iptables -I $chain -i uplink -m conntrack ! --ctstate ESTABLISHED,RELATED -j REJECT; done
@@ -146,7 +148,8 @@ func (r *rig) withNodesOutside(nodes int) (s *siteRig, inNetwork string) {
 func (s *siteRig) start(cfg site.Config) {
 	s.t.Helper()
 	var err error
-	cfg.Bin, cfg.Dir = s.bin, s.dir
+	cfg.Bin = s.bin
+	cfg.Dir = s.dir
 	s.site, err = site.Start(s.t.Context(), cfg)
 	s.must(err)
 	s.t.Cleanup(func() {
@@ -156,7 +159,8 @@ func (s *siteRig) start(cfg site.Config) {
 		}
 		_ = s.site.Stop()
 	})
-	s.site.Org, s.site.Env = "acme", "Dev"
+	s.site.Org = "acme"
+	s.site.Env = "Dev"
 	s.sh("muster organization create acme; muster environment create Dev")
 }
 
@@ -280,10 +284,12 @@ func (s *siteRig) checkOrderDuringSlowCopy(inNetwork string, agent *site.Agent) 
 		return n
 	}
 	s.wait(func() error { return lacks(fmt.Sprint(sent() > 1<<20), "true") })
-	before, began := sent(), time.Now()
+	before := sent()
+	began := time.Now()
 	during := s.fastestOrder(agent, idle+200*time.Millisecond)
 	rate := float64(sent()-before) * 8 / 1e6 / time.Since(began).Seconds()
-	if s.t.Logf("an order took %s on the idle link, and %s during a copy at %.1f Mbit/s", idle, during, rate); during > idle+200*time.Millisecond || rate < 2 {
+	s.t.Logf("an order took %s on the idle link, and %s during a copy at %.1f Mbit/s", idle, during, rate)
+	if during > idle+200*time.Millisecond || rate < 2 {
 		s.t.Error("want an order that is at most 200 ms late while the link is busy")
 	}
 }
@@ -294,7 +300,8 @@ func (s *siteRig) fastestOrder(agent *site.Agent, want time.Duration) time.Durat
 	s.must(err)
 	var took []time.Duration
 	for len(took) < 5 || len(took) < 50 && slices.Min(took) > want {
-		value, asked := rand.Text(), time.Now()
+		value := rand.Text()
+		asked := time.Now()
 		_, err := c.UpdateHostSetting(s.t.Context(), "acme", "Dev", "hv1", "n", model.Setting{Key: "n", Value: model.ToJSON(value)})
 		s.must(err)
 		s.wait(func() error { return lacks(s.read(agent.Root+"/n"), value) })

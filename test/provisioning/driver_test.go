@@ -25,7 +25,8 @@ func TestDriverKeepsTheContractWithACutAfterEveryMessage(t *testing.T) {
 	drivertest.Run(t, drivertest.Subject{
 		Driver: r.driver, Spec: r.spec,
 		Call: func(c drivers.Call) drivers.Call {
-			c.Settings, c.Reach.Local = encode(r.settings), true
+			c.Settings = encode(r.settings)
+			c.Reach.Local = true
 			return c
 		},
 		Cut: func(n int) func() bool {
@@ -69,7 +70,8 @@ func TestMachinesNeverShareNameOrMACAddress(t *testing.T) {
 
 func TestMachinesAndDisksOfOthersAreLeftAlone(t *testing.T) {
 	r := newRig(t, "test")
-	ctx, c := t.Context(), r.create("web1")
+	ctx := t.Context()
+	c := r.create("web1")
 	r.virsh("vol-create-as default-pool personal 1M")
 	before := r.virsh("list; vol-list default-pool")
 	other := c
@@ -108,7 +110,8 @@ func TestWrongXMLIsNotQuoted(t *testing.T) {
 	r := newRig(t, "test")
 	r.addDevices("<graphics type='vnc' passwd='hunter2'>")
 	err := r.tryCreate(new(r.newCall()), "web1")
-	if r.final(err, "libvirt.domain.fmt", "line"); strings.Contains(err.Error(), "hunter2") {
+	r.final(err, "libvirt.domain.fmt", "line")
+	if strings.Contains(err.Error(), "hunter2") {
 		t.Error(err)
 	}
 }
@@ -116,7 +119,8 @@ func TestWrongXMLIsNotQuoted(t *testing.T) {
 func TestFailedStartContinuesAndDestroyKeepsTheUsersDisk(t *testing.T) {
 	r := newRig(t, "qemu")
 	r.useBlankImage()
-	r.settings["libvirt.handover"], r.settings["vm_firmware"] = "seed", "uefi"
+	r.settings["libvirt.handover"] = "seed"
+	r.settings["vm_firmware"] = "uefi"
 	r.must(os.Mkdir(r.Pool+"/private", 0o700))
 	r.must(os.WriteFile(r.Pool+"/private/data", make([]byte, 1<<20), 0o600))
 	r.addDevices("<disk type='file'><source file='" + hypervisor.PoolPath + "/private/data'/><target dev='vdb'/></disk>")
@@ -125,7 +129,8 @@ func TestFailedStartContinuesAndDestroyKeepsTheUsersDisk(t *testing.T) {
 
 	r.must(os.Chmod(r.Pool+"/private", 0o755))
 	spec := r.spec("web1")
-	spec.Distribution.Files, r.files["user-data"] = []string{"user-data"}, []byte("changed user data")
+	spec.Distribution.Files = []string{"user-data"}
+	r.files["user-data"] = []byte("changed user data")
 	_, err := drivertest.Create(t.Context(), r.driver, c, spec)
 	r.must(err)
 	r.must(lacks(r.read(r.inPool("*.seed")[0]), "changed user data", `"instance-id":"`+c.Key))
@@ -133,7 +138,8 @@ func TestFailedStartContinuesAndDestroyKeepsTheUsersDisk(t *testing.T) {
 		t.Error("the machine has no UEFI variables")
 	}
 
-	old, recent := r.Pool+"/muster-"+r.newCall().Key+".gone", r.Pool+"/muster-"+r.newCall().Key+".gone"
+	old := r.Pool + "/muster-" + r.newCall().Key + ".gone"
+	recent := r.Pool + "/muster-" + r.newCall().Key + ".gone"
 	r.run("touch", "-d", "31 days ago", old)
 	r.run("touch", "-d", "29 days ago", recent)
 	r.virsh("managedsave web1")
@@ -167,7 +173,8 @@ func TestMachineWithAFullDiskIsPausedWithTheReason(t *testing.T) {
 	_, err := r.Run(t.Context(), "mkdir /run/small; mount -t tmpfs -o size=1G,mode=755 none /run/small")
 	r.must(err)
 	r.virsh("pool-create-as small dir --target /run/small")
-	r.settings["libvirt.pool"], r.distribution["image"] = "small", hypervisor.PoolPath+"/blank.img"
+	r.settings["libvirt.pool"] = "small"
+	r.distribution["image"] = hypervisor.PoolPath + "/blank.img"
 	c := r.create("web1")
 	r.must(r.driver.Power(t.Context(), c, drivers.Off))
 
@@ -241,7 +248,8 @@ func TestDiskThatAPersonGaveToAnotherDomainIsKept(t *testing.T) {
 	found, err := r.driver.Discover(t.Context(), c)
 	r.must(err)
 	for _, f := range found {
-		if r.final(r.driver.Delete(t.Context(), c, f)); strings.HasSuffix(f.ID, ".disk") && f.Owner == c.Owner {
+		r.final(r.driver.Delete(t.Context(), c, f))
+		if strings.HasSuffix(f.ID, ".disk") && f.Owner == c.Owner {
 			t.Errorf("it would be listed as an orphan: %+v", f)
 		}
 	}

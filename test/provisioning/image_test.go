@@ -29,7 +29,8 @@ func (r *rig) serveLocally(handler http.HandlerFunc) string {
 
 func TestBrokenDownloadResumesAndImageInUseIsKept(t *testing.T) {
 	r := newRig(t, "qemu")
-	ctx, file := t.Context(), t.TempDir()+"/image"
+	ctx := t.Context()
+	file := t.TempDir() + "/image"
 	r.run("qemu-img", "create", "-f", "qcow2", file, "3G")
 	content := r.read(file)
 	var resumed atomic.Int32
@@ -82,7 +83,8 @@ func TestUnusableImageIsRefusedAndLeavesNothing(t *testing.T) {
 	dir := t.TempDir()
 	r.run("sh", "-ec", `cd "$0"; echo a >plain; gzip -k plain; qemu-img create -f qcow2 -b /etc/passwd -F raw backed
 		qemu-img create -f qcow2 -o data_file=data split 1M`, dir)
-	url, wrong := r.serveLocally(http.FileServer(http.Dir(dir)).ServeHTTP), "sha512:"+strings.Repeat("0", 128)
+	url := r.serveLocally(http.FileServer(http.Dir(dir)).ServeHTTP)
+	wrong := "sha512:" + strings.Repeat("0", 128)
 	r.settings["vm_capacity"] = 1
 	for _, c := range []struct{ image, checksum, want string }{
 		{url + "/plain", "", "| sha256sum"},
@@ -125,7 +127,9 @@ func (r *rig) useInstaller() {
 func TestInstallerRunsOnceAndThenTheDiskBoots(t *testing.T) {
 	r := newRig(t, "qemu")
 	r.useInstaller()
-	ctx, c, spec := t.Context(), r.create("web1"), r.spec("web1")
+	ctx := t.Context()
+	c := r.create("web1")
+	spec := r.spec("web1")
 	r.must(lacks(r.virsh("list --no-autostart --name"), "web1"))
 	r.virsh("destroy web1")
 	_, err := r.driver.Create(ctx, c, spec)
@@ -158,7 +162,8 @@ func TestInstallerRunsOnceAndThenTheDiskBoots(t *testing.T) {
 func TestInstallerThatIsDoneAndHangsIsPowerCycled(t *testing.T) {
 	r := newRig(t, "test")
 	r.distribution = values{"vmlinuzPath": "/vmlinuz"}
-	c, spec := r.create("web1"), r.spec("web1")
+	c := r.create("web1")
+	spec := r.spec("web1")
 	spec.Installer = drivers.InstallerDone
 	expect := func(states ...drivers.State) {
 		t.Helper()
@@ -175,7 +180,8 @@ func TestInstallerThatIsDoneAndHangsIsPowerCycled(t *testing.T) {
 }
 
 func TestConcurrentCallsShareAnImageOutsideThePool(t *testing.T) {
-	r, image := newRig(t, "lxc"), t.TempDir()+"/image"
+	r := newRig(t, "lxc")
+	image := t.TempDir() + "/image"
 	r.run("truncate", "-s", "1M", image)
 	r.distribution["image"] = image
 	direct := r.newCall()
@@ -197,7 +203,8 @@ func TestEndlessDownloadDoesNotFillThePool(t *testing.T) {
 	_, err := r.Run(t.Context(), "mkdir /run/small; mount -t tmpfs -o size=258M,mode=755 none /run/small")
 	r.must(err)
 	r.virsh("pool-create-as small dir --target /run/small")
-	r.settings["libvirt.pool"], r.distribution["image.checksum"] = "small", "sha256:"+strings.Repeat("0", 64)
+	r.settings["libvirt.pool"] = "small"
+	r.distribution["image.checksum"] = "sha256:" + strings.Repeat("0", 64)
 	r.distribution["image"] = r.serveLocally(func(w http.ResponseWriter, request *http.Request) {
 		for block := make([]byte, 64<<10); request.Context().Err() == nil; {
 			w.Write(block)

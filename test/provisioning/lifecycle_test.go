@@ -76,7 +76,8 @@ func TestNewMachinesReturnFromSavedMemoryAndWithTheHypervisor(t *testing.T) {
 
 func TestDiskThatOthersNeedIsNotDestroyed(t *testing.T) {
 	r := newBlankRig(t)
-	ctx, c := t.Context(), r.create("web1")
+	ctx := t.Context()
+	c := r.create("web1")
 	disk := hypervisor.PoolPath + strings.TrimPrefix(r.inPool("*.disk")[0], r.Pool)
 	refused := func(by string) {
 		t.Helper()
@@ -144,7 +145,8 @@ func TestChangedMemoryAndProcessorsApplyAtTheNextStart(t *testing.T) {
 	r.must(r.power(c, drivers.Start))
 	r.must(lacks(r.virsh("dumpxml web1"), ">49152</memory>", ">49152</currentMemory>", ">3</vcpu>"))
 	r.must(r.power(c, drivers.Off))
-	r.settings["vm_memory"], r.settings["vm_nvirtcpus"] = 32, 2
+	r.settings["vm_memory"] = 32
+	r.settings["vm_nvirtcpus"] = 2
 	r.must(r.power(c, drivers.Start))
 	r.must(lacks(r.virsh("dumpxml web1"), ">32768</memory>", "'static'>2</vcpu>"))
 }
@@ -166,7 +168,9 @@ func TestCheckFindsWhatTheHypervisorLacks(t *testing.T) {
 	if _, findings := r.driver.Check(t.Context(), r.newCall(), r.spec("web1")); len(findings) > 0 {
 		t.Error(findings)
 	}
-	r.settings["vm_bridge"], r.settings["vm_memory"], r.settings["vm_nvirtcpus"] = "br9", 900_000_000, 5000
+	r.settings["vm_bridge"] = "br9"
+	r.settings["vm_memory"] = 900_000_000
+	r.settings["vm_nvirtcpus"] = 5000
 	r.final(r.tryCreate(new(r.newCall()), "web1"), `no bridge "br9"`, "vm_memory: the hypervisor has only", "vm_nvirtcpus: ")
 	r.must(lacks(fmt.Sprint(r.driver.Test(t.Context(), r.newCall())), "vm_bridge", "vm_memory"))
 	r.must(r.leftovers())

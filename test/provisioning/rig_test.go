@@ -105,7 +105,9 @@ func (r *rig) spec(host string) drivers.Spec {
 			for key, path := range vars["_distribution"].(map[string]string) {
 				distribution[key] = path
 			}
-			vars["_host"], vars["_distribution"], vars["vm_bridge"] = values{"name": host}, distribution, r.settings["vm_bridge"]
+			vars["_host"] = values{"name": host}
+			vars["_distribution"] = distribution
+			vars["vm_bridge"] = r.settings["vm_bridge"]
 			text, _ := json.Marshal(vars)
 			data, err := freemarker.DecodeJSON(text)
 			r.must(err)
@@ -190,7 +192,8 @@ func (r *rig) inPool(pattern string) []string {
 // leftovers returns an error if there is a domain, a volume of a machine, or a temporary pool.
 func (r *rig) leftovers() error {
 	volumes := append(r.inPool("muster-[0-9A-F]*.*.*"), r.inPool("*.fs")...)
-	domains, pools := r.virsh("list", "--all", "--name"), r.virsh("pool-list", "--name")
+	domains := r.virsh("list", "--all", "--name")
+	pools := r.virsh("pool-list", "--name")
 	if len(volumes) > 0 || domains != "" || pools != "default" {
 		return fmt.Errorf("there are the volumes %q, domains %q and pools %q", volumes, domains, pools)
 	}

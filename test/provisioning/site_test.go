@@ -211,7 +211,8 @@ func TestProvisioningSurvivesTheLossOfTheLeaderInEachStep(t *testing.T) {
 		{"define", procDefine, ""}, {"start", procStart, ""}, {"enroll", procGetState, ""}, {"clean up", procDeleteVolume, "muster.bus"},
 	}
 	var next, refreshes, uploaded atomic.Int32
-	reached, killed := make(chan struct{}, len(moments)), make(chan struct{})
+	reached := make(chan struct{}, len(moments))
+	killed := make(chan struct{})
 	defer close(killed)
 	url := s.proxy(func(p, request packet) bool {
 		i := next.Load()
@@ -251,7 +252,9 @@ func TestProvisioningSurvivesTheLossOfTheLeaderInEachStep(t *testing.T) {
 	s.untilInside("web1", "cat /etc/motd", "this is web1")
 	s.waitForCleanUp()
 	t.Log(s.sh("muster host timeline web1", "check", "enroll"))
-	if domains, disks := s.virsh("list --all --name"), s.inPool("*.fs"); domains != "web1" || len(disks) != 1 {
+	domains := s.virsh("list --all --name")
+	disks := s.inPool("*.fs")
+	if domains != "web1" || len(disks) != 1 {
 		t.Errorf("want one machine, got %q with %v", domains, disks)
 	}
 	s.sh("muster machine destroy web1")

@@ -61,13 +61,15 @@ func TestSSHVerifiesBothSidesAndCarriesVNC(t *testing.T) {
 		return
 	}
 	requireProgram(t, "/usr/sbin/sshd", "openssh-server")
-	r, dir := newRig(t, "qemu"), t.TempDir()
+	r := newRig(t, "qemu")
+	dir := t.TempDir()
 	r.run("sh", "-ec", `for key in host user other; do ssh-keygen -q -t ed25519 -N "" -f "$0/$key"; done`, dir)
 	r.must(os.MkdirAll("/run/sshd", 0o755))
 	address := r.listen(func(conn net.Conn) {
 		sshd := r.Command(t.Context(), "/usr/sbin/sshd", "-i", "-f", "/dev/null", "-h", dir+"/host",
 			"-o", "AuthorizedKeysFile="+dir+"/user.pub", "-o", "StrictModes=no")
-		sshd.Stdin, sshd.Stdout = conn, conn
+		sshd.Stdin = conn
+		sshd.Stdout = conn
 		_ = sshd.Run() // the driver reports what matters
 	})
 	r.settings["libvirt.connectUrl"] = "qemu+ssh://root@" + address + "/system"
@@ -114,7 +116,8 @@ func TestTLSVerifiesBothSidesAndDownloadsObeyThePolicy(t *testing.T) {
 			io.Copy(conn, daemon)
 		}
 	})
-	r.settings["libvirt.connectUrl"], r.settings["libvirt.caCert"] = "qemu://"+address+"/system", r.read(dir+"/ca.crt")
+	r.settings["libvirt.caCert"] = r.read(dir + "/ca.crt")
+	r.settings["libvirt.connectUrl"] = "qemu://" + address + "/system"
 	r.settings["libvirt.clientCert"], r.settings["libvirt.clientKey"] = r.read(dir+"/client.crt"), r.read(dir+"/client.key")
 	r.blames("libvirt.caCert", values{"libvirt.caCert": r.read(dir + "/other.crt")})
 	r.blames("libvirt.clientKey", values{"libvirt.clientKey": r.read(dir + "/other.key")})

@@ -17,7 +17,8 @@ import (
 // path of the repository's root.
 func Image(t testing.TB, repository, version string) string {
 	t.Helper()
-	bin, dir := testenv.Programs(t), t.TempDir()
+	bin := testenv.Programs(t)
+	dir := t.TempDir()
 	if err := site.Pack(t.Context(), repository, version, dir, filepath.Join(bin, "muster-agent")); err != nil {
 		t.Fatal(err)
 	}

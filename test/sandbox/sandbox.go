@@ -113,7 +113,8 @@ func (s *Sandbox) start(t testing.TB, root string) error {
 func (s *Sandbox) Command(ctx context.Context, name string, args ...string) *exec.Cmd {
 	script := fmt.Sprintf(`%sexec nsenter -t %d -C -m -n -p -u -i -W "$PWD" -- "$@"`, s.groups.enter(), s.pid)
 	cmd := exec.CommandContext(ctx, "sh", append([]string{"-c", script, "sh", name}, args...)...)
-	cmd.Dir, cmd.WaitDelay = s.Dir, 10*time.Second
+	cmd.Dir = s.Dir
+	cmd.WaitDelay = 10 * time.Second
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	return cmd
@@ -141,13 +142,15 @@ func (s *Sandbox) Start(t testing.TB, name string, argv ...string) {
 	}
 	defer log.Close()
 	cmd := s.Command(context.Background(), argv[0], argv[1:]...)
-	cmd.Stdout, cmd.Stderr = log, log
+	cmd.Stdout = log
+	cmd.Stderr = log
 	if err := cmd.Start(); err != nil {
 		t.Fatalf("start %s: %v", name, err)
 	}
 	go func() { _ = cmd.Wait() }() // its log says why it ended
 	t.Cleanup(func() {
-		if text, _ := os.ReadFile(log.Name()); t.Failed() {
+		text, _ := os.ReadFile(log.Name())
+		if t.Failed() {
 			t.Logf("== %s\n%s", name, text[max(0, len(text)-4000):])
 		}
 	})

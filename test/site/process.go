@@ -54,13 +54,15 @@ func (p *Process) Start() error {
 	defer out.Close()
 	cmd := exec.Command(p.argv[0], p.argv[1:]...)
 	cmd.Env = append(os.Environ(), p.env...)
-	cmd.Stdout, cmd.Stderr = out, out
+	cmd.Stdout = out
+	cmd.Stderr = out
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // Ctrl-C in the terminal must reach only this process
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("start %s: %w", p.Name, err)
 	}
 	done := make(chan struct{})
-	p.cmd, p.done = cmd, done
+	p.cmd = cmd
+	p.done = done
 	go func() {
 		err := cmd.Wait()
 		p.mu.Lock()
@@ -103,7 +105,8 @@ func (p *Process) Stop() error {
 		return nil // killed by a test, or ended earlier
 	}
 	p.mu.Lock()
-	cmd, done := p.cmd, p.done
+	cmd := p.cmd
+	done := p.done
 	p.mu.Unlock()
 	_ = cmd.Process.Signal(syscall.SIGTERM)
 	select {
@@ -119,7 +122,8 @@ func (p *Process) Stop() error {
 
 func (p *Process) signal(sig syscall.Signal) {
 	p.mu.Lock()
-	cmd, done := p.cmd, p.done
+	cmd := p.cmd
+	done := p.done
 	p.mu.Unlock()
 	if cmd == nil {
 		return

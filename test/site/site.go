@@ -124,7 +124,8 @@ func (s *Site) newNode(i int, ports []int) (*Node, error) {
 	place := Place{Bin: s.cfg.Bin, Host: s.cfg.Host, Prefix: s.cfg.Prefix}
 	if s.cfg.Place != nil {
 		p := s.cfg.Place(i)
-		place.Bin, place.Host = cmp.Or(p.Bin, place.Bin), cmp.Or(p.Host, place.Host)
+		place.Bin = cmp.Or(p.Bin, place.Bin)
+		place.Host = cmp.Or(p.Host, place.Host)
 		if p.Prefix != nil {
 			place.Prefix = p.Prefix
 		}

@@ -172,13 +172,15 @@ func (c *clients) useRegister(id int, r *rand.Rand) {
 			return
 		}
 		c.reads.Add(1)
-		op.Output, op.Return = got, c.now()
+		op.Output = got
+		op.Return = c.now()
 		p.add(op)
 		return
 	}
 	value := fmt.Sprint("v", c.values.Add(1))
 	err := c.put(ctx, p.key, value)
-	op.Input, op.Return = input(value), c.now()
+	op.Input = input(value)
+	op.Return = c.now()
 	switch model.CodeOf(err) {
 	case "":
 		c.writes.Add(1)
@@ -228,7 +230,8 @@ func (c *clients) createSetting() {
 	ctx, cancel := context.WithTimeout(c.l.t.Context(), opLimit)
 	defer cancel()
 	n := c.values.Add(1)
-	key, value := fmt.Sprint("j-", n), fmt.Sprint("w", n)
+	key := fmt.Sprint("j-", n)
+	value := fmt.Sprint("w", n)
 	if c.largeValues.Load() {
 		value += strings.Repeat("-", 32<<10)
 	}
@@ -273,7 +276,8 @@ func (c *clients) longestGap(from, to time.Time) (longest time.Duration) {
 	end := to.Sub(c.begin)
 	for _, at := range append(slices.Clone(c.probes), end) {
 		if at >= last && at <= end {
-			longest, last = max(longest, at-last), at
+			longest = max(longest, at-last)
+			last = at
 		}
 	}
 	return longest

@@ -46,7 +46,8 @@ func bothWays(pairs ...[2]int) (out [][2]int) {
 
 // dropRepeatedly drops packets as dropPackets does for 300 ms, stops for 250 ms, and so on.
 func (l *lab) dropRepeatedly(pairs ...[2]int) (end func() int) {
-	stop, dropped := make(chan struct{}), make(chan int)
+	stop := make(chan struct{})
+	dropped := make(chan int)
 	go func() {
 		lost := 0
 		for {
@@ -98,7 +99,8 @@ func (l *lab) fillDisk(c *clients, i int) (end func() int) {
 		// A node that cannot write stops. It continues if it found free pages in its database file.
 		stopped := false
 		l.waitFor("the node to stop, or to be ready again", func(ctx context.Context) (bool, error) {
-			if stopped = !l.node(i).Running(); stopped {
+			stopped = !l.node(i).Running()
+			if stopped {
 				return true, nil
 			}
 			return l.answersReady(ctx, i), nil

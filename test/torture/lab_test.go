@@ -211,7 +211,8 @@ const (
 // startHAProxy starts HAProxy as load balancer of the nodes.
 func (l *lab) startHAProxy(dir string) {
 	h := l.net.NewHost(l.t)
-	l.frontAddr, l.leaderAddr = net.JoinHostPort(h.Address, frontPort), net.JoinHostPort(h.Address, leaderPort)
+	l.frontAddr = net.JoinHostPort(h.Address, frontPort)
+	l.leaderAddr = net.JoinHostPort(h.Address, leaderPort)
 	var cfg strings.Builder
 	fmt.Fprintf(&cfg, `global
 	maxconn 1000
@@ -249,7 +250,8 @@ backend leader
 	}
 	cmd := h.Command("haproxy", "-db", "-f", file)
 	var output bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &output, &output
+	cmd.Stdout = &output
+	cmd.Stderr = &output
 	if err := cmd.Start(); err != nil {
 		l.t.Fatal(err)
 	}

@@ -31,7 +31,8 @@ const fileSize = 48 << 10
 // fileContent returns text that no other file has, and that compresses little.
 func fileContent(number int64, size int) []byte {
 	const letters = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789"
-	r, text := rand.New(rand.NewPCG(uint64(number), 0)), make([]byte, size)
+	r := rand.New(rand.NewPCG(uint64(number), 0))
+	text := make([]byte, size)
 	for i := range text {
 		text[i] = letters[r.IntN(len(letters))]
 	}
@@ -105,7 +106,8 @@ func (l *lab) pauseWhen(i int, pattern string, timeout time.Duration) bool {
 		if len(l.filesOf(i, pattern)) == 0 {
 			continue
 		}
-		if l.must(l.node(i).Pause()); len(l.filesOf(i, pattern)) > 0 {
+		l.must(l.node(i).Pause())
+		if len(l.filesOf(i, pattern)) > 0 {
 			return true
 		}
 		l.must(l.node(i).Resume())

@@ -36,7 +36,8 @@ func TestTorture(t *testing.T) {
 		}
 	}
 	t.Logf("MUSTER_SEED=%d", seed)
-	duration, hold := time.Duration(0), 1500*time.Millisecond
+	duration := time.Duration(0)
+	hold := 1500 * time.Millisecond
 	if s := os.Getenv("MUSTER_TORTURE"); s != "" {
 		var err error
 		if duration, err = time.ParseDuration(s); err != nil {

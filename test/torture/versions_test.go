@@ -32,7 +32,8 @@ func build(t *testing.T, version, tags string) string {
 	t.Helper()
 	dir := t.TempDir()
 	cmd := exec.Command("go", "build", "-trimpath", "-tags", tags, "-ldflags", "-s -w -X main.version="+version, "-o", dir, "./cmd/muster")
-	cmd.Dir, cmd.Env = filepath.Join("..", ".."), append(os.Environ(), "CGO_ENABLED=0")
+	cmd.Dir = filepath.Join("..", "..")
+	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("building %s: %v\n%s", version, err, out)
 	}
@@ -61,7 +62,8 @@ func (u *upgrade) setBuild(i int, program string) {
 func newUpgrade(t *testing.T, tags string) *upgrade {
 	t.Helper()
 	u := &upgrade{lab: &lab{t: t, frontAddr: "any:1"}}
-	u.old, u.new = build(t, "old", "nomsgpack"), build(t, "new", tags)
+	u.old = build(t, "old", "nomsgpack")
+	u.new = build(t, "new", tags)
 	for i := range u.bins {
 		u.bins[i] = t.TempDir()
 		u.setBuild(i, u.old)

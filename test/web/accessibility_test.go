@@ -90,10 +90,12 @@ func runShownCommand(p *Page, more string) {
 	p.Wait(shown)
 	line := strings.Replace(p.Eval(shown), "PATH", "/etc/nginx/site.conf", 1)
 	head, words, hasWords := strings.Cut(line, " -- ")
-	if line = head + more; hasWords {
+	line = head + more
+	if hasWords {
 		line += " -- " + words
 	}
-	home, s := p.t.TempDir(), p.server
+	home := p.t.TempDir()
+	s := p.server
 	must(p.t, os.WriteFile(home+"/password", []byte(s.Password), 0o600))
 	shell := exec.Command("sh", "-c", line)
 	shell.Env = []string{"PATH=" + lab.Bin(p.t), "HOME=" + home, "MUSTER_API=" + s.URL + "/api", "MUSTER_USER=" + s.User, "MUSTER_PASSWORD_FILE=" + home + "/password"}

@@ -31,7 +31,8 @@ func TestPreviewMarksTheLineOfAnUnknownVariable(t *testing.T) {
 func TestSecondEditorSeesBothVersionsAndLosesNothing(t *testing.T) {
 	t.Parallel()
 	s := newShop(t, "Conflict")
-	first, second := s.Open("{O}/applications/web"), s.NewUser("second", "{O}/groups/architects").Open("{O}/applications/web")
+	first := s.Open("{O}/applications/web")
+	second := s.NewUser("second", "{O}/groups/architects").Open("{O}/applications/web")
 	second.Fill("Template", shopTemplate+"# by the second\n")
 	second.See("Plan: 2 hosts will change")
 	// The second page gets no events, like a hidden tab, so only If-Match can protect the first edit.

@@ -128,14 +128,16 @@ func measureCommitToPixel(p *Page) {
 // measureScreens opens each screen of the navigation, and a host, from a newly loaded host list.
 func measureScreens(p *Page) {
 	links := p.Eval(`[...document.querySelectorAll('.sidebar a, [aria-rowindex="20"] a')].map((a) => a.pathname)`)
-	largest, name := 0.0, ""
+	largest := 0.0
+	name := ""
 	for _, link := range decodeAs[[]string](p.t, links) {
 		p.Go("{O}/hosts")
 		p.Settle()
 		p.Eval("performance.clearResourceTimings()")
 		p.Visit(link)
 		if size := decodeAs[float64](p.t, p.Eval(loadedKB)); size > largest {
-			largest, name = size, p.Eval(`document.querySelector("h1").innerText`)
+			largest = size
+			name = p.Eval(`document.querySelector("h1").innerText`)
 		}
 	}
 	withinBudget(p.t, "largest further screen ("+name+"), gzip", largest, 30, "KB")

@@ -137,7 +137,8 @@ func TestHostileTextIsShownAsText(t *testing.T) {
 	p.See("Not connected")
 	check("the terminal")
 	site := *p.server
-	site.User, site.Password = lab.shared.User, lab.shared.Password
+	site.User = lab.shared.User
+	site.Password = lab.shared.Password
 	p = site.Open("/users")
 	for _, address := range []string{"/users", "/users/target", "/organizations"} {
 		p.Visit(address)

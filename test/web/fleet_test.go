@@ -245,7 +245,8 @@ func typeKeys(p *Page, letters string) {
 func tabTo(p *Page, text string) {
 	p.t.Helper()
 	for range 40 {
-		if p.Press(kb.Tab); p.Eval("document.activeElement.innerText") == text {
+		p.Press(kb.Tab)
+		if p.Eval("document.activeElement.innerText") == text {
 			return
 		}
 	}

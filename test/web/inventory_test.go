@@ -80,7 +80,8 @@ func (*fakeMachine) Execute(context.Context, []string) (sys.Result, error) {
 // startFakeMachine runs a real agent on a fakeMachine, as a host of Production.
 func startFakeMachine(s *Server, host, kernel, openssl string) {
 	s.t.Helper()
-	ctx, log := s.t.Context(), slog.New(slog.DiscardHandler)
+	ctx := s.t.Context()
+	log := slog.New(slog.DiscardHandler)
 	m := &fakeMachine{kernel: kernel, installed: map[string]string{"curl": "8.14.1-1", "openssl": openssl}}
 	answer := decodeAs[struct{ Token, Line string }](s.t, s.Do("POST", "{E}/enrolltokens/", "{}"))
 	bus := regexp.MustCompile(`amqps://[\w.:]+`).FindAllString(answer.Line, -1)

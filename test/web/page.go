@@ -80,7 +80,8 @@ func (p *Page) AgreeToSignIn() {
 func (p *Page) Tab(path string) *Page {
 	p.t.Helper()
 	tab := p.server.newPage(p.profile)
-	tab.profile, tab.Origin = p.profile, p.Origin
+	tab.profile = p.profile
+	tab.Origin = p.Origin
 	tab.Go(path)
 	return tab
 }
@@ -90,7 +91,8 @@ func (s *Server) newPage(parent context.Context, options ...chromedp.ContextOpti
 	p := &Page{t: s.t, server: s, Origin: strings.Replace(s.URL, "127.0.0.1", "muster.test", 1)}
 	p.Allow("Cross-Origin-Opener-Policy header has been ignored") // without TLS
 	ctx, cancel := chromedp.NewContext(parent, append(options, chromedp.WithNewWindow(true), chromedp.WithListener(p.observe))...)
-	p.Ctx, p.Close = ctx, sync.OnceFunc(cancel)
+	p.Ctx = ctx
+	p.Close = sync.OnceFunc(cancel)
 	s.t.Cleanup(p.finish)
 	_, err := chromedp.Call(ctx, page.AddScriptToEvaluateOnNewDocument, page.AddScriptToEvaluateOnNewDocumentParams{Source: probe})
 	must(s.t, err)

@@ -195,7 +195,8 @@ func TestScreenOfQEMUIsDrawnUnderThePolicy(t *testing.T) {
 	waitForListener(t, vnc)
 	node := strings.TrimPrefix(s.URL, "http://")
 	proxy := httptest.NewServer(&httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) {
-		r.Out.URL.Scheme, r.Out.URL.Host = "http", node
+		r.Out.URL.Scheme = "http"
+		r.Out.URL.Host = node
 		if strings.HasSuffix(r.In.URL.Path, "/web-01/machine/vnc/ws") {
 			r.Out.URL = &url.URL{Scheme: "http", Host: vnc, Path: "/"}
 		}

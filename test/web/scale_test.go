@@ -26,7 +26,8 @@ const (
 func startLargeFleet(t testing.TB, machines int) *Server {
 	s, nodes := lab.Site(t, site.Config{Nodes: 1})
 	s.CreateOrganization("Large")
-	org, env := decodeAs[model.Organization](t, s.Do("GET", "{O}", nil)), decodeAs[model.Environment](t, s.Do("GET", "{E}", nil))
+	org := decodeAs[model.Organization](t, s.Do("GET", "{O}", nil))
+	env := decodeAs[model.Environment](t, s.Do("GET", "{E}", nil))
 	must(t, fleetseed.EditSite(t.Context(), nodes, lab.Bin(t), func(store state.Updater) error {
 		err := fleetseed.Seed(t.Context(), store, s.Org, machines)
 		for first := 0; first < largeFleet && err == nil; first += 100 {

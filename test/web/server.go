@@ -59,7 +59,8 @@ func (l *Lab) Dev(t testing.TB, args ...string) *Server {
 // Site starts nodes as processes for this test alone. The server is the first node, and has no organization.
 func (l *Lab) Site(t testing.TB, cfg site.Config) (*Server, *site.Site) {
 	t.Helper()
-	cfg.Bin, cfg.Dir = l.Bin(t), cmp.Or(cfg.Dir, t.TempDir())
+	cfg.Bin = l.Bin(t)
+	cfg.Dir = cmp.Or(cfg.Dir, t.TempDir())
 	nodes, err := site.Start(t.Context(), cfg)
 	must(t, err)
 	t.Cleanup(func() { _ = nodes.Stop() }) // tests kill nodes
@@ -119,7 +120,8 @@ func (s *Server) CreateOrganization(name string) {
 func (s *Server) NewUser(name, group string) *Server {
 	s.t.Helper()
 	user := *s
-	user.User, user.Password = name, name+"-password"
+	user.User = name
+	user.Password = name + "-password"
 	s.Do("POST", "/users/", map[string]string{"username": name, "password": user.Password})
 	s.Do("PUT", group, map[string]any{"users": []map[string]string{{"username": name}}})
 	return &user

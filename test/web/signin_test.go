@@ -26,7 +26,8 @@ func TestSessionIsRenewedWithOneTimeCodeBeforeItEnds(t *testing.T) {
 	t.Parallel()
 	s := *lab.Organization(t, "Sessions")
 	s.Do("POST", "/users/", `{"username": "founder", "password": "pässwörd of €10", "admin": true}`)
-	s.User, s.Password = "founder", "pässwörd of €10"
+	s.User = "founder"
+	s.Password = "pässwörd of €10"
 	p := s.Open("/")
 	p.Fill("Name", "Founded")
 	p.Click("Create organization")

@@ -61,7 +61,8 @@ listen web
 func TestRollingUpgradeKeepsPositionAndDraft(t *testing.T) {
 	t.Parallel()
 	old := filepath.Join(lab.Bin(t), "muster")
-	next, installed := otherBuild(t, old), filepath.Join(t.TempDir(), "muster")
+	next := otherBuild(t, old)
+	installed := filepath.Join(t.TempDir(), "muster")
 	must(t, os.Symlink(old, installed))
 	s, nodes := lab.Site(t, site.Config{Args: []string{"--ui-dir="}, Place: func(int) site.Place { return site.Place{Bin: filepath.Dir(installed)} }})
 	must(t, nodes.WaitVoters(t.Context(), 3))
@@ -72,7 +73,8 @@ func TestRollingUpgradeKeepsPositionAndDraft(t *testing.T) {
 	must(t, os.Symlink(next, installed))
 
 	// One user types all the time and reloads while the versions are mixed. The other needs a new screen when the old version is gone.
-	busy, idle := s.Open("{O}/applications/web/files?file=key"), s.Open("{O}/applications/web/files?file=key")
+	busy := s.Open("{O}/applications/web/files?file=key")
+	idle := s.Open("{O}/applications/web/files?file=key")
 	for _, p := range []*Page{busy, idle} {
 		p.Allow("Failed to load resource", "Failed to fetch", "Refused to apply style")
 		p.Fill("Template", "my draft")

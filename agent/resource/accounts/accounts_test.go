@@ -50,7 +50,8 @@ func TestBusyBox(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	u, g := users.New(m, users.Options{}), groups.New(m, groups.Options{})
+	u := users.New(m, users.Options{})
+	g := groups.New(m, groups.Options{})
 	shell(t, "usermod -aG games daemon; rm /usr/sbin/user??? /usr/sbin/group??? /etc/gshadow")
 	apply(t, u, "web", `{}`, "neither useradd nor")
 	shell(t, "for applet in adduser deluser addgroup delgroup chpasswd; do ln -sf /usr/bin/busybox /usr/sbin/$applet; done")

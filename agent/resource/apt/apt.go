@@ -72,7 +72,8 @@ func ErrorText(r sys.Result) string {
 	const keep = 6
 	var why, words []string
 	for line := range strings.Lines(r.Stdout) {
-		if line = strings.TrimSpace(line); strings.Contains(line, "Depends: ") || strings.Contains(line, "Conflicts: ") || strings.Contains(line, "Breaks: ") {
+		line = strings.TrimSpace(line)
+		if strings.Contains(line, "Depends: ") || strings.Contains(line, "Conflicts: ") || strings.Contains(line, "Breaks: ") {
 			why = append(why, line)
 		}
 	}

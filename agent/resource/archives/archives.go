@@ -126,7 +126,8 @@ func isMissing(err error) bool {
 // differs says how the machine differs from a member, or returns "" and renews its stamp.
 func (c *Collection) differs(ctx context.Context, name string, m *member) (how string, err error) {
 	i, err := c.sys.Lstat(name)
-	digest, target := m.Digest, m.Target
+	digest := m.Digest
+	target := m.Target
 	switch {
 	case isMissing(err), errors.Is(err, sys.ErrUnsafePath):
 		return "missing", nil
@@ -229,7 +230,8 @@ func (c *Collection) Record(ctx context.Context, id string, _ json.RawMessage, _
 // Restore implements resource.Restorer.
 func (c *Collection) Restore(ctx context.Context, id string, r resource.Release) (resource.Plan, error) {
 	was := original{Archive: collection.Archive{Ensure: resource.Absent}}
-	p, unchanged := resource.Plan{Effect: resource.Removed, Detail: "its members"}, resource.Plan{Effect: resource.Missing}
+	p := resource.Plan{Effect: resource.Removed, Detail: "its members"}
+	unchanged := resource.Plan{Effect: resource.Missing}
 	if r.Exists && !r.Purge {
 		was.Ensure = ""
 		if err := r.Decode(&was); err != nil {
@@ -238,7 +240,8 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 		if _, err := os.Stat(c.storeOf(id).path(was.Checksum)); errors.Is(err, fs.ErrNotExist) {
 			return resource.InUse("the archive that was there before is no longer kept"), nil
 		}
-		p, unchanged = resource.Plan{Effect: resource.Restored, Detail: "the earlier archive"}, resource.Unchanged()
+		p = resource.Plan{Effect: resource.Restored, Detail: "the earlier archive"}
+		unchanged = resource.Unchanged()
 	}
 	d, err := c.compare(ctx, id, was.Archive)
 	if err == nil && r.Undo && len(was.Edits) > 0 {

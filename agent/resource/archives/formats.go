@@ -47,7 +47,8 @@ func (b *bounded) Read(p []byte) (int, error) {
 		return 0, err
 	}
 	n, err := b.r.Read(p)
-	if b.left -= int64(n); b.left < 0 {
+	b.left -= int64(n)
+	if b.left < 0 {
 		return 0, errTooLarge
 	}
 	return n, err
@@ -129,7 +130,8 @@ type zipFile struct {
 }
 
 func (z *zipFile) ReadAt(p []byte, offset int64) (int, error) {
-	if z.left -= int64(len(p)); z.left < 0 {
+	z.left -= int64(len(p))
+	if z.left < 0 {
 		return 0, errTooMany
 	}
 	return z.file.ReadAt(p, offset)

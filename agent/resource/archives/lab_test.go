@@ -97,7 +97,8 @@ func TestSourceThatAppearsAfterItsCheckIsNotUnpacked(t *testing.T) {
 	opened := 0
 	m, err := sys.New(sys.Options{Before: func(op sys.Op, name string) error {
 		if op == sys.OpOpen && name == d.Path+"/1" {
-			if opened++; opened == 2 { // the first time is for the comparison
+			opened++
+			if opened == 2 { // the first time is for the comparison
 				d.Sh("mv 2 1")
 			}
 		}
@@ -133,7 +134,8 @@ func TestDownloadIsVerifiedAndHidesPassword(t *testing.T) {
 				http.ServeFile(w, r, d.Path+r.URL.Path)
 			}))
 			defer server.Close()
-			checksum, login := `"checksum":"`+d.Sh("sha512sum 1")[:128]+`"`, fmt.Sprintf(`"username":"u","password":%q`, password)
+			checksum := `"checksum":"` + d.Sh("sha512sum 1")[:128] + `"`
+			login := fmt.Sprintf(`"username":"u","password":%q`, password)
 			d.Refuses(want(server.URL+"/1", checksum), tool+" ended with status")
 			d.Refuses(want(server.URL+"/2", checksum, login), "its checksum is")
 			d.Apply(want(server.URL+"/1", checksum, login))

@@ -47,7 +47,8 @@ func (ch *change) plan(ctx context.Context) error {
 	}
 	ch.members[ch.want.Path] = &member{Type: fs.ModeDir, Perm: 0o755, Shared: true}
 	for _, m := range ch.members {
-		m.UID, m.GID = owner.UID, owner.GID
+		m.UID = owner.UID
+		m.GID = owner.GID
 	}
 	for dir := path.Dir(ch.want.Path); dir != "/"; dir = path.Dir(dir) {
 		if len(dir) > len(existing) || ch.have.Members[dir] != nil {
@@ -145,7 +146,8 @@ func (ch *change) readArchive(ctx context.Context, owner int) (err error) {
 	if err := ch.obtain(ctx, ch.store, ch.want, ch.checksum); err != nil {
 		return fmt.Errorf("source: %w", err)
 	}
-	file, limit := ch.store.path(ch.checksum), maxSize(ch.want)
+	file := ch.store.path(ch.checksum)
+	limit := maxSize(ch.want)
 	i, err := os.Stat(file)
 	if err != nil {
 		return err
@@ -237,7 +239,12 @@ func (ch *change) keepOriginal(ctx context.Context, name string, wantDir bool) (
 		err = fmt.Errorf("%s is a special file: move it away, or exclude the member", name)
 	}
 	a := posix.AttrOf(ch.sys, i)
-	o.Type, o.Perm, o.UID, o.GID, o.Size, o.Modified = i.Type, a.Perm, a.UID, a.GID, i.Size, i.Modified.Unix()
+	o.Type = i.Type
+	o.Perm = a.Perm
+	o.UID = a.UID
+	o.GID = a.GID
+	o.Size = i.Size
+	o.Modified = i.Modified.Unix()
 	return o, err
 }
 
@@ -250,7 +257,8 @@ func (ch *change) keepFile(ctx context.Context, name string) (digest string, i s
 	if i, err = sys.Stat(f); err != nil { // not by name: a user could exchange the file
 		return "", i, err
 	}
-	if ch.kept += i.Size; ch.kept > maxSize(ch.want) {
+	ch.kept += i.Size
+	if ch.kept > maxSize(ch.want) {
 		return "", i, fmt.Errorf("%s is too large to keep a copy: move it away", name)
 	}
 	sum := sha256.New()

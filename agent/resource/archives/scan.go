@@ -85,9 +85,12 @@ func (s *scanner) describe(h *tar.Header, content io.Reader) (*member, error) {
 	m := &member{Perm: uint32(h.Mode & 0o755), Modified: h.ModTime.Unix(), entry: s.entries}
 	switch h.Typeflag {
 	case tar.TypeDir:
-		m.Type, m.Perm = fs.ModeDir, m.Perm|0o700
+		m.Type = fs.ModeDir
+		m.Perm = m.Perm | 0o700
 	case tar.TypeSymlink:
-		m.Type, m.Perm, m.Target = fs.ModeSymlink, 0o777, h.Linkname
+		m.Type = fs.ModeSymlink
+		m.Perm = 0o777
+		m.Target = h.Linkname
 	case tar.TypeLink:
 		first := s.files[path.Clean(h.Linkname)]
 		if first == nil {
@@ -95,11 +98,13 @@ func (s *scanner) describe(h *tar.Header, content io.Reader) (*member, error) {
 		}
 		*m = *first
 	case tar.TypeReg, tar.TypeGNUSparse:
-		m.Size, s.files[path.Clean(h.Name)] = h.Size, m
+		s.files[path.Clean(h.Name)] = m
+		m.Size = h.Size
 	default:
 		m.Type = fs.ModeIrregular
 	}
-	if s.left -= m.Size; m.Size < 0 || s.left < 0 {
+	s.left -= m.Size
+	if m.Size < 0 || s.left < 0 {
 		return nil, errTooLarge
 	}
 	if m.Type.IsRegular() && m.Digest == "" {

@@ -111,7 +111,8 @@ func (c *Collection) download(ctx context.Context, a collection.Archive, consume
 	if u.User == nil && u.RawQuery == "" && !resource.IsSecret(ctx, "source") { // that of BusyBox has no -i
 		wget.Argv = append(wget.Argv, u.String())
 	} else {
-		wget.Argv, wget.Stdin = append(wget.Argv, "-i", "-"), []byte(u.String())
+		wget.Argv = append(wget.Argv, "-i", "-")
+		wget.Stdin = []byte(u.String())
 	}
 	if err = c.stream(ctx, wget, consume); errors.Is(err, fs.ErrNotExist) {
 		return errors.New("neither curl nor wget is installed: add the package curl to the application")
@@ -129,7 +130,8 @@ func (c *Collection) stream(ctx context.Context, command sys.Command, consume fu
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	end, ended := io.Pipe()
-	command.Output, command.Limit = w, 1000
+	command.Output = w
+	command.Limit = 1000
 	go func() {
 		defer w.Close()
 		result, err := c.sys.Run(ctx, command)

@@ -37,8 +37,14 @@ func (ch *change) unpack(ctx context.Context) error {
 	if have.Checksum != ch.checksum {
 		have.Previous = have.Checksum
 	}
-	have.Checksum, have.SourceStamp, have.Stated, have.Members, have.Complete = ch.checksum, ch.sourceStamp, ch.want, ch.members, false
-	if have.Stated.Username, have.Stated.Password = "", ""; ch.want.Remote() {
+	have.Checksum = ch.checksum
+	have.SourceStamp = ch.sourceStamp
+	have.Stated = ch.want
+	have.Members = ch.members
+	have.Complete = false
+	have.Stated.Username = ""
+	have.Stated.Password = ""
+	if ch.want.Remote() {
 		have.Stated.Source = ""
 	}
 	if err := ch.store.save(have); err != nil {
@@ -88,7 +94,8 @@ func (ch *change) transferDirectories() error {
 		}
 		redirected, linkErr := ch.isRedirected(name)
 		if err = cmp.Or(err, linkErr); err == nil && !redirected {
-			taken, err = append(taken, name), ch.sys.Chown(name, 0, -1)
+			taken = append(taken, name)
+			err = ch.sys.Chown(name, 0, -1)
 		}
 		if err != nil {
 			return err

@@ -131,7 +131,8 @@ func (c *Collection) Act(ctx context.Context, id string, a resource.Action) (res
 		return resource.Output{}, secrets.MaskError(err)
 	}
 	out, err := c.execute(ctx, w)
-	out.Stdout, out.Stderr = secrets.MaskText(out.Stdout), secrets.MaskText(out.Stderr)
+	out.Stdout = secrets.MaskText(out.Stdout)
+	out.Stderr = secrets.MaskText(out.Stderr)
 	return out, secrets.MaskError(named(id, err))
 }
 

@@ -162,7 +162,8 @@ func (s *search) findData(ctx context.Context, sub string) (string, error) {
 	}
 	slices.Sort(names)
 	for _, base := range names {
-		rel, name := path.Join(sub, base), path.Join(s.top, sub, base)
+		rel := path.Join(sub, base)
+		name := path.Join(s.top, sub, base)
 		gone := func(collection string) bool { return s.Change.Effect(ctx, collection, name).Gone() }
 		if slices.ContainsFunc([]string{"files", "directories", "links", "git"}, gone) {
 			continue
@@ -189,7 +190,8 @@ func (s *search) findData(ctx context.Context, sub string) (string, error) {
 
 // fromSkeleton reports whether an entry is as useradd copied it, and no other application declares it.
 func (s *search) fromSkeleton(ctx context.Context, rel string, i sys.Info) bool {
-	name, source := path.Join(s.top, rel), path.Join(skeletonDir, rel)
+	name := path.Join(s.top, rel)
+	source := path.Join(skeletonDir, rel)
 	if from, err := s.sys.Lstat(source); err != nil || from.Type != i.Type || !s.Added || name == source {
 		return false
 	}

@@ -76,7 +76,8 @@ func (d *Database) Conffile(name string) (File, error) {
 		if err := pkgmgr.Lines(d.sys, statusFile, statusParser(all)); err != nil {
 			return File{}, err
 		}
-		d.status, d.conffiles = status, all
+		d.status = status
+		d.conffiles = all
 	}
 	return d.conffiles[name], nil
 }
@@ -104,7 +105,8 @@ func statusParser(all map[string]File) func(line string) {
 	return func(line string) {
 		if !strings.HasPrefix(line, " ") {
 			var value string
-			if field, value, _ = strings.Cut(line, ":"); field == "Package" {
+			field, value, _ = strings.Cut(line, ":")
+			if field == "Package" {
 				pkg = strings.TrimSpace(value)
 			}
 			return

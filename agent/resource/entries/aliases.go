@@ -15,7 +15,9 @@ import (
 // later edits add aliases. Each line of the note has the alias, the index of the line in /etc/hosts, and its text.
 func takenAliases(id string) textfile.Part {
 	p := textfile.AllLines("aliases-" + digest(id))
-	p.Private, p.Disposable, p.Perm = true, true, 0o600
+	p.Private = true
+	p.Disposable = true
+	p.Perm = 0o600
 	return p
 }
 

@@ -27,17 +27,21 @@ func findBlock(lines []string, name string) (indexes, unpaired []int) {
 			begin = -1
 		default:
 			if begin >= 0 {
-				indexes, unpaired, begin = append(indexes, begin), append(unpaired, begin), -1
+				indexes = append(indexes, begin)
+				unpaired = append(unpaired, begin)
+				begin = -1
 			}
 			if found == name && begins {
 				begin = i
 			} else if found == name {
-				indexes, unpaired = append(indexes, i), append(unpaired, i)
+				indexes = append(indexes, i)
+				unpaired = append(unpaired, i)
 			}
 		}
 	}
 	if begin >= 0 {
-		indexes, unpaired = append(indexes, begin), append(unpaired, begin)
+		indexes = append(indexes, begin)
+		unpaired = append(unpaired, begin)
 	}
 	return indexes, unpaired
 }
@@ -89,7 +93,8 @@ func (k blocks) Plan(ctx context.Context, id string, a *collection.Block) (resou
 		return resource.Diff{}, nil, err
 	}
 	indexes, unpaired := findBlock(all, name)
-	d, want := textfile.Presence(a.Ensure, len(indexes) > 0), a.Lines(name)
+	d := textfile.Presence(a.Ensure, len(indexes) > 0)
+	want := a.Lines(name)
 	switch {
 	case a.Ensure == resource.Absent:
 		want = nil

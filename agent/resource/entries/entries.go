@@ -68,7 +68,8 @@ func prepareNew(ctx context.Context, e *textfile.Editor, p *textfile.Part, creat
 		return fmt.Errorf("%s does not exist, and create is false", p.Path)
 	}
 	perm, _ := strconv.ParseUint(mode, 8, 32) // it is valid or empty
-	if p.Perm = uint32(perm); owner == "" {
+	p.Perm = uint32(perm)
+	if owner == "" {
 		return nil
 	}
 	user, found, err := e.Machine.LookupUser(ctx, owner)

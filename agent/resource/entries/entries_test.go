@@ -141,8 +141,10 @@ func TestChangedAttributeLeavesNothingBehind(t *testing.T) {
 }
 
 func TestKeyStaysWhileAnyResourceStatesIt(t *testing.T) {
-	r, want := newRig(t, ""), `{"user":"app","keys":["`+keyA+`"]}`
-	first, second := r.Install(t, "sshkeys", "x", want), r.Install(t, "sshkeys", "y", want)
+	r := newRig(t, "")
+	want := `{"user":"app","keys":["` + keyA + `"]}`
+	first := r.Install(t, "sshkeys", "x", want)
+	second := r.Install(t, "sshkeys", "y", want)
 	r.Install(t, "sshkeys", "z", `{"user":"app","exclusive":true,"keys":["`+keyB+`"]}`)
 	first.Release(t)
 	r.expect(t, keyA+"\n"+keyB+"\n")
@@ -186,9 +188,11 @@ func TestPurgeKeepsOtherHostsOfTheLine(t *testing.T) {
 }
 
 func TestUndoBringsBackDeletedFile(t *testing.T) {
-	r, want := newRig(t, ""), `{"path":"/f","line":"x"}`
+	r := newRig(t, "")
+	want := `{"path":"/f","line":"x"}`
 	must(t, os.Remove(r.root+"/f"))
-	installed, snapshot := r.Install(t, "lines", "x", want), r.Install(t, "lines", "x", want)
+	installed := r.Install(t, "lines", "x", want)
+	snapshot := r.Install(t, "lines", "x", want)
 	installed.Release(t)
 	snapshot.Undo(t)
 	r.expect(t, "x\n")
@@ -240,7 +244,8 @@ func TestUnsuitableFilesAreRefused(t *testing.T) {
 }
 
 func TestWatchFollowsChangedLink(t *testing.T) {
-	r, events := newRig(t, ""), make(chan string, 1000)
+	r := newRig(t, "")
+	events := make(chan string, 1000)
 	ctx, stop := context.WithTimeout(t.Context(), time.Minute)
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -281,7 +286,8 @@ func TestWatchFollowsLinkThatChangesWhileItBegins(t *testing.T) {
 	events := 0
 	must(t, resourcetest.Host(New(e)).Get("hosts").(resource.Watcher).Watch(ctx, []string{"db"}, func(string) {
 		must(t, os.WriteFile(r.root+"/g", []byte("#"), 0o600)) // causes the next event
-		if events++; events == 3 {
+		events++
+		if events == 3 {
 			stop()
 		}
 	}))

@@ -33,7 +33,8 @@ func parseHostsLine(line, name string) (h hostsLine) {
 		case i == 0:
 			h.address = field
 		case strings.EqualFold(field, name):
-			h.named, h.first = true, h.first || i == 1
+			h.named = true
+			h.first = h.first || i == 1
 		default:
 			h.others = append(h.others, field)
 		}
@@ -61,7 +62,8 @@ func canonical(text string) string {
 func canonicalSet(texts []string, except string) []string {
 	set := []string{}
 	for _, text := range texts {
-		if text = canonical(text); text != except {
+		text = canonical(text)
+		if text != except {
 			set = append(set, text)
 		}
 	}
@@ -90,7 +92,8 @@ func (k hosts) observe(id string) (addresses, aliases []string, err error) {
 	found, err := k.editor.Lines(hostsPart(id))
 	for _, line := range found {
 		h := parseHostsLine(line, id)
-		if addresses = append(addresses, h.address); h.own() {
+		addresses = append(addresses, h.address)
+		if h.own() {
 			aliases = append(aliases, h.others...)
 		}
 	}
@@ -107,7 +110,8 @@ func (k hosts) Read(_ context.Context, id string) (resource.State, error) {
 
 func (k hosts) Plan(ctx context.Context, id string, a *collection.HostsEntry) (resource.Diff, func() error, error) {
 	addresses, aliases, err := k.observe(id)
-	d, wanted := textfile.Presence(a.Ensure, len(addresses) > 0), canonicalSet(a.Addresses, "")
+	d := textfile.Presence(a.Ensure, len(addresses) > 0)
+	wanted := canonicalSet(a.Addresses, "")
 	if a.Ensure == resource.Absent {
 		wanted = nil
 	} else if d.Empty() {
@@ -127,11 +131,13 @@ func (k hosts) Plan(ctx context.Context, id string, a *collection.HostsEntry) (r
 	case a.Aliases == nil:
 		return d, edit, nil
 	default:
-		aliases, exclusive = a.Aliases, canonicalSet(a.Aliases, id)
+		aliases = a.Aliases
+		exclusive = canonicalSet(a.Aliases, id)
 	}
 	if err == nil && d.Empty() {
 		var reason string
-		if reason, err = k.compareAliases(ctx, id, exclusive); reason != "" {
+		reason, err = k.compareAliases(ctx, id, exclusive)
+		if reason != "" {
 			d = textfile.Ineffective(reason)
 		}
 	}
@@ -147,7 +153,8 @@ func rewriteHosts(old, addresses, names []string) (lines []string) {
 		case len(addresses) == 0:
 			lines = append(lines, "")
 		default:
-			h.address, addresses = addresses[0], addresses[1:]
+			h.address = addresses[0]
+			addresses = addresses[1:]
 			lines = append(lines, h.format(names))
 		}
 	}

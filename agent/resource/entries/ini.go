@@ -19,7 +19,8 @@ type ini struct{ editor *textfile.Editor }
 func findKey(all []statement, section, key string) (found []statement, last *statement) {
 	for i, s := range all {
 		if s.section == section {
-			if last = &all[i]; s.key == key {
+			last = &all[i]
+			if s.key == key {
 				found = append(found, s)
 			}
 		}
@@ -122,7 +123,8 @@ func checkExtent(file string, all, changed []statement) error {
 }
 
 func (k ini) Plan(ctx context.Context, id string, a *collection.INIKey) (resource.Diff, func() error, error) {
-	p, value := iniPart(id), strings.TrimSpace(*cmp.Or(a.Value, new(string)))
+	p := iniPart(id)
+	value := strings.TrimSpace(*cmp.Or(a.Value, new(string)))
 	p.Validate = validator(k.editor, a.Validator, value)
 	lines, err := k.editor.Lines(textfile.AllLines(p.Path))
 	all := scanStatements(lines)
@@ -180,7 +182,8 @@ func (k ini) add(ctx context.Context, p textfile.Part, a *collection.INIKey, lin
 	if err := prepareNew(ctx, k.editor, &p, a.Create, a.Owner, a.Mode); err != nil {
 		return err
 	}
-	all, indent := scanStatements(lines), ""
+	all := scanStatements(lines)
+	indent := ""
 	at, heading := p.Place(lines)
 	for _, s := range all {
 		if s.last() != at-1 || s.key == "" {

@@ -35,7 +35,8 @@ func (s *statement) last() int { return s.indexes[len(s.indexes)-1] }
 // continuesWith reports whether a line belongs to the value. A line that is indented deeper than the key does, as for Python's
 // configparser, unless it looks like a key itself: files of Samba and git mix indentations.
 func (s *statement) continuesWith(lines []string, i int, afterBlank bool) bool {
-	first, previous := lines[s.indexes[0]], lines[s.last()]
+	first := lines[s.indexes[0]]
+	previous := lines[s.last()]
 	deeper := len(indentation(lines[i])) > len(indentation(first)) && strings.Contains(first, "=")
 	switch {
 	case s.key == "":
@@ -64,7 +65,8 @@ func (s *statement) isOpen() bool {
 
 // scanStatements returns the headings and keys of a file.
 func scanStatements(lines []string) (all []statement) {
-	section, afterBlank := "", false
+	section := ""
+	afterBlank := false
 	for i, line := range lines {
 		text := strings.TrimSpace(line)
 		if text == "" || isComment(text) {

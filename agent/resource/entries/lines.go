@@ -40,7 +40,8 @@ func (k lines) set(id string, a *collection.Line) (*set, error) {
 		if err != nil {
 			return nil, fmt.Errorf("match: %w", err)
 		}
-		s.replaces, s.unique = match.MatchString, true
+		s.replaces = match.MatchString
+		s.unique = true
 	}
 	if s.region != nil {
 		all, err := k.editor.Lines(textfile.AllLines(file))
@@ -106,7 +107,8 @@ func (k lines) Plan(ctx context.Context, id string, a *collection.Line) (resourc
 	}
 	all, err := k.editor.Lines(textfile.AllLines(a.Path))
 	indexes := s.part.Select(all)
-	if s.moves = isMisplaced(s, all, indexes); s.moves && d.Empty() {
+	s.moves = isMisplaced(s, all, indexes)
+	if s.moves && d.Empty() {
 		d = textfile.Ineffective(nameLines(a.Path, indexes) + ": it is on the wrong side of its anchor")
 	}
 	return d, func() error {
@@ -141,7 +143,8 @@ func isMisplaced(s *set, all []string, indexes []int) bool {
 	for _, i := range indexes {
 		old = append(old, all[i])
 	}
-	r, kept := s.region(all), s.rewrite(old)
+	r := s.region(all)
+	kept := s.rewrite(old)
 	for n, i := range indexes {
 		if kept[n] != "" && r.contains(i) {
 			return false

@@ -47,11 +47,16 @@ func (s *set) digest(line string) string { return digest(s.identity(line)) }
 // load reads the claims, and completes the part. Resources share their claims if their ids are equal up to the first #.
 func (s *set) load(id string) error {
 	scope, _, _ := strings.Cut(id, "#")
-	s.owner, s.claims = digest(id)+" ", textfile.AllLines("claims-"+digest(scope))
-	s.claims.Private, s.claims.Disposable, s.claims.Perm = true, true, 0o600
+	s.owner = digest(id) + " "
+	s.claims = textfile.AllLines("claims-" + digest(scope))
+	s.claims.Private = true
+	s.claims.Disposable = true
+	s.claims.Perm = 0o600
 	all, err := s.editor.Lines(s.claims)
 	s.claims.Select = textfile.Where(func(line string) bool { return strings.HasPrefix(line, s.owner) })
-	s.index, s.mine, s.shared = map[string]int{}, map[string]bool{}, map[string]bool{}
+	s.index = map[string]int{}
+	s.mine = map[string]bool{}
+	s.shared = map[string]bool{}
 	elsewhere := map[string]bool{}
 	for _, claim := range all {
 		if owner, sum, _ := strings.Cut(claim, " "); strings.HasPrefix(sum, blockMark) {
@@ -113,12 +118,14 @@ func (s *set) rewrite(old []string) (lines []string) {
 	if s.absent {
 		return nil
 	}
-	missing, seen := s.missing(old), map[int]bool{}
+	missing := s.missing(old)
+	seen := map[int]bool{}
 	for _, line := range old {
 		i, stated := s.index[s.digest(line)]
 		switch {
 		case !stated && len(missing) > 0:
-			line, missing = missing[0], missing[1:]
+			line = missing[0]
+			missing = missing[1:]
 		case !stated, seen[i] && s.unique:
 			line = ""
 		case !s.same(s.stated[i], line):
@@ -128,7 +135,8 @@ func (s *set) rewrite(old []string) (lines []string) {
 		lines = append(lines, line)
 	}
 	if i := slices.IndexFunc(lines, func(line string) bool { return line != "" }); s.moves && i >= 0 {
-		lines[i], missing = "", append(missing, lines[i])
+		missing = append(missing, lines[i])
+		lines[i] = ""
 	}
 	return append(lines, missing...)
 }

@@ -172,7 +172,8 @@ func (k sshKeys) checkAccess(file string, user *sys.User) (modes map[string]uint
 func (k sshKeys) createDirectory(user *sys.User) error {
 	attr := sys.Attr{Perm: 0o700, UID: user.UID, GID: user.GID}
 	if k.editor.Machine.Unprivileged() {
-		attr.UID, attr.GID = -1, -1
+		attr.UID = -1
+		attr.GID = -1
 	}
 	err := k.editor.Machine.Mkdir(path.Join(user.Home, ".ssh"), attr)
 	switch {

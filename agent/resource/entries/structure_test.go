@@ -28,8 +28,10 @@ func anchoredEdits() []edit {
 func TestLineEndsUpOnItsSideOfTheAnchor(t *testing.T) { testEdits(t, anchoredEdits()) }
 
 func TestEqualLinesOfDifferentBlocksAreReleasedSeparately(t *testing.T) {
-	r, want := newRig(t, "[a]\n[b]\n"), `{"path":"/f","line":"on","after":"^.%s]"}`
-	first, second := r.Install(t, "lines", "x", fmt.Sprintf(want, "a")), r.Install(t, "lines", "y", fmt.Sprintf(want, "b"))
+	r := newRig(t, "[a]\n[b]\n")
+	want := `{"path":"/f","line":"on","after":"^.%s]"}`
+	first := r.Install(t, "lines", "x", fmt.Sprintf(want, "a"))
+	second := r.Install(t, "lines", "y", fmt.Sprintf(want, "b"))
 	third := r.Install(t, "lines", "z", fmt.Sprintf(want, "b"))
 	first.Release(t)
 	second.Release(t)
@@ -116,7 +118,8 @@ func TestAliasThatAnEditAddsOrDropsReturnsToItsLine(t *testing.T) {
 }
 
 func TestHomeThatOthersMayWriteIsCorrectedUnlessItIsShared(t *testing.T) {
-	r, want := newRig(t, ""), `{"user":"app","keys":["`+keyA+`"]}`
+	r := newRig(t, "")
+	want := `{"user":"app","keys":["` + keyA + `"]}`
 	must(t, os.Mkdir(r.root+"/home", 0o755), os.WriteFile(r.root+"/etc/passwd", fmt.Appendf(nil, "app:x:%d:%d::/home:/bin/sh\n", os.Getuid(), os.Getgid()), 0o644))
 	installed := r.Install(t, "sshkeys", "x", want)
 	must(t, os.Chmod(r.root+"/home", 0o777))

@@ -108,7 +108,8 @@ func (c *Collection) act(ctx context.Context, id string, a resource.Action) (res
 	if err != nil {
 		return resource.Output{}, err
 	}
-	cmd.Verify, cmd.Digest = true, a.Digest
+	cmd.Verify = true
+	cmd.Digest = a.Digest
 	return c.run(ctx, cmd, args)
 }
 
@@ -118,7 +119,8 @@ func (c *Collection) RunScript(ctx context.Context, script string, args Args) (r
 	if err != nil {
 		return resource.Output{}, err
 	}
-	cmd.Argv, cmd.Script = []string{"sh", "-e", sys.ScriptPath}, script
+	cmd.Argv = []string{"sh", "-e", sys.ScriptPath}
+	cmd.Script = script
 	return c.run(ctx, cmd, args)
 }
 
@@ -128,7 +130,8 @@ func (c *Collection) Stream(ctx context.Context, argv []string, account, script 
 	if err != nil {
 		return sys.Result{}, err
 	}
-	cmd.Script, cmd.Live = script, live
+	cmd.Script = script
+	cmd.Live = live
 	return c.sys.Run(ctx, cmd)
 }
 

@@ -44,9 +44,11 @@ func TestReadContent(t *testing.T) {
 		if err := os.Chmod(dir, 0o755); err != nil {
 			t.Fatal(err)
 		}
-		o, at := sys.Options{}, dir
+		o := sys.Options{}
+		at := dir
 		if root {
-			o.Root, at = dir, ""
+			o.Root = dir
+			at = ""
 		}
 		m, err := sys.New(o)
 		if err != nil {

@@ -40,11 +40,14 @@ func (c *Collection) Explain(ctx context.Context, id string, raw json.RawMessage
 	if err != nil || wanted == nil || len(wanted) > maxCounted || !isText(wanted) {
 		return
 	}
-	added, removed := 0, 0
+	added := 0
+	removed := 0
 	for _, d := range lcs.DiffLines(lines(wanted), lines(found.Data)) {
-		added, removed = added+d.ReplEnd-d.ReplStart, removed+d.End-d.Start
+		added = added + d.ReplEnd - d.ReplStart
+		removed = removed + d.End - d.Start
 	}
-	observed["linesAdded"], observed["linesRemoved"] = added, removed
+	observed["linesAdded"] = added
+	observed["linesRemoved"] = removed
 }
 
 func lines(content []byte) []string { return slices.Collect(strings.Lines(string(content))) }

@@ -49,7 +49,8 @@ func (c *Collection) inspect(name string, consume func(io.Reader) error) (versio
 	if err != nil {
 		return version{}, err
 	}
-	v, sum := version{Attr: posix.AttrOf(c.sys, i)}, md5.New()
+	v := version{Attr: posix.AttrOf(c.sys, i)}
+	sum := md5.New()
 	if i.Size > maxCopy {
 		return v, sys.ErrTooLarge
 	}
@@ -97,7 +98,8 @@ func (c *Collection) Record(ctx context.Context, id string, want json.RawMessage
 		v.Packaged = err == nil && now.MD5 == v.MD5
 	}
 	o, err := resource.Found(v)
-	o.Copy, o.Dir = digest, path.Dir(id)
+	o.Copy = digest
+	o.Dir = path.Dir(id)
 	return o, err
 }
 
@@ -117,7 +119,8 @@ func (c *Collection) Restore(ctx context.Context, id string, release resource.Re
 		return resource.Plan{}, err
 	}
 	var err error
-	switch _, r.there, err = c.lstat(id); {
+	_, r.there, err = c.lstat(id)
+	switch {
 	case err != nil && r.Exists && !r.Purge:
 		return resource.Plan{}, err
 	case err != nil && r.there:
@@ -243,7 +246,8 @@ func (r *restoration) ofPackage(ctx context.Context, f dpkg.File) resource.Plan 
 		return p
 	}
 	if f.Other != nil {
-		if f.MD5 = r.findPackaged(*f.Other); f.MD5 == "" && r.Exists {
+		f.MD5 = r.findPackaged(*f.Other)
+		if f.MD5 == "" && r.Exists {
 			return r.toOriginal()
 		} else if f.MD5 == "" {
 			return resource.Plan{Effect: resource.Stays, Detail: "it belongs to package " + f.Package + "; reinstall that to get its version"}
@@ -299,7 +303,8 @@ func (r *restoration) writePackaged(ctx context.Context, f dpkg.File) error {
 			return fs.ErrNotExist
 		}
 		if r.Copy != "" {
-			v.Attr, v.Extended = r.was.Attr, r.was.Extended.ForOtherContent()
+			v.Attr = r.was.Attr
+			v.Extended = r.was.Extended.ForOtherContent()
 			v.Xattrs = &v.Extended
 		}
 		return r.write(v, content)

@@ -130,7 +130,8 @@ func (c *Collection) expected(ctx context.Context, script string) (string, error
 		if err != nil {
 			return "", fmt.Errorf("load the rules into an empty network namespace: %w", err)
 		}
-		c.script, c.listing = script, listing
+		c.script = script
+		c.listing = listing
 	}
 	return c.listing, nil
 }
@@ -220,7 +221,8 @@ func summarize(lines []string) string {
 // write replaces one set, or deletes it if set is nil. load is for the kernel instead of the sets' script, unless it is "". The file comes
 // last, so that an interrupted call leaves a difference, and rules that the kernel refuses never reach a boot.
 func (c *Collection) write(ctx context.Context, all sets, id string, set *collection.Firewall, load string) error {
-	if delete(all, id); set != nil {
+	delete(all, id)
+	if set != nil {
 		all[id] = *set
 	}
 	script := all.script()
@@ -299,7 +301,8 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 			p = resource.Unchanged()
 			return nil
 		default:
-			p.Effect, p.Detail = resource.Restored, "rules"
+			p.Effect = resource.Restored
+			p.Detail = "rules"
 		}
 		p.Do = func(ctx context.Context) error {
 			return c.with(ctx, func(f found) error { return c.write(ctx, f.sets, id, was, string(load)) })

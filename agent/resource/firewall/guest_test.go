@@ -90,7 +90,8 @@ func TestFirewallInGuest(t *testing.T) {
 		before := sh(t, show)
 		for _, damage := range []string{"rm -r " + dir, "echo > " + scriptFile} {
 			sh(t, damage)
-			if apply(t, c, "base", base); sh(t, show) != before {
+			apply(t, c, "base", base)
+			if sh(t, show) != before {
 				t.Errorf("after %s, the rules became %s", damage, sh(t, show))
 			}
 		}
@@ -139,7 +140,8 @@ func testTraffic(t *testing.T, c *Collection) {
 		"192.0.2.1:81": "accept", "192.0.2.1:82": "drop", "192.0.2.1:83": "reject", "192.0.2.1:84": "reject",
 		"[2001:db8::1]:82": "accept", "[2001:db8::1]:83": "accept", "[2001:db8::1]:85": "reject",
 	} {
-		timeout, got := time.Minute, "drop"
+		timeout := time.Minute
+		got := "drop"
 		if want == "drop" {
 			timeout = 300 * time.Millisecond
 		}

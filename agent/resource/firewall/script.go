@@ -141,8 +141,10 @@ func match(field string, values []string) string {
 
 // compare returns how two listings of the table differ for one set: in its own lines and in those of no set, which may override it.
 func (all sets) compare(name, expected, observed string) (missing, foreign []string) {
-	want, is := linesOf(expected), linesOf(observed)
-	missing, foreign = subtract(want, is), subtract(is, want)
+	want := linesOf(expected)
+	is := linesOf(observed)
+	missing = subtract(want, is)
+	foreign = subtract(is, want)
 	if len(missing)+len(foreign) == 0 && !slices.Equal(want, is) {
 		return []string{"the described order"}, []string{"another order"}
 	}
@@ -157,7 +159,8 @@ func (all sets) compare(name, expected, observed string) (missing, foreign []str
 // linesOf returns the lines of a listing that say something.
 func linesOf(listing string) (lines []string) {
 	for line := range strings.Lines(listing) {
-		if line = strings.TrimSuffix(strings.TrimSpace(line), " {"); line != "" && line != "}" {
+		line = strings.TrimSuffix(strings.TrimSpace(line), " {")
+		if line != "" && line != "}" {
 			lines = append(lines, line)
 		}
 	}
@@ -171,7 +174,8 @@ func subtract(a, b []string) (rest []string) {
 		count[line]++
 	}
 	for _, line := range a {
-		if count[line]--; count[line] < 0 {
+		count[line]--
+		if count[line] < 0 {
 			rest = append(rest, line)
 		}
 	}

@@ -207,7 +207,9 @@ func (r repository) listUntracked(ctx context.Context) ([]string, error) {
 func (co *checkout) checkUntracked(ctx context.Context, commit string, dropped []repository) error {
 	untracked, err := co.listUntracked(ctx)
 	left, leftErr := co.listUntrackedIn(ctx, dropped)
-	if untracked, err = append(untracked, left...), cmp.Or(err, leftErr); err != nil || len(untracked) == 0 {
+	untracked = append(untracked, left...)
+	err = cmp.Or(err, leftErr)
+	if err != nil || len(untracked) == 0 {
 		return err
 	}
 	out, err := co.git(ctx, "ls-tree", "-r", "-z", "--name-only", commit)

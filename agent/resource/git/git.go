@@ -142,7 +142,8 @@ func (c *Collection) Apply(ctx context.Context, id string, want json.RawMessage)
 	if err != nil || ch.diff.Empty() {
 		return resource.Diff{}, err
 	}
-	switch err = ch.refusal(ctx); {
+	err = ch.refusal(ctx)
+	switch {
 	case err != nil:
 	case ch.want.Ensure == resource.Absent:
 		err = ch.remove(ctx, true)

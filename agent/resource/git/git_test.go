@@ -216,7 +216,8 @@ func TestPasswordStaysOutOfArgumentsAndFiles(t *testing.T) {
 		backend.ServeHTTP(w, r)
 	}))
 	defer server.Close()
-	url, login := server.URL+"/origin", fmt.Sprintf(`"password":%q`, password)
+	url := server.URL + "/origin"
+	login := fmt.Sprintf(`"password":%q`, password)
 	if text := d.Refuses(from(url, "v1", `"password":"sesame"`), "Authentication failed"); strings.Contains(text, "sesame") {
 		t.Error(text)
 	}

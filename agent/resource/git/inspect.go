@@ -95,7 +95,8 @@ func (c *Collection) inspect(ctx context.Context, dir string) (*checkout, error)
 	if co.internal, err = c.sys.ReadDir(dir + "/.git"); err != nil {
 		return nil, err
 	}
-	if co.present = slices.Contains(co.internal, "objects") && !co.marked(cloning); !co.present {
+	co.present = slices.Contains(co.internal, "objects") && !co.marked(cloning)
+	if !co.present {
 		return co, nil
 	}
 	if err := co.readFiles(ctx, co.repository, ""); err != nil {
@@ -107,7 +108,8 @@ func (c *Collection) inspect(ctx context.Context, dir string) (*checkout, error)
 func (co *checkout) readPosition(ctx context.Context) error {
 	url, urlErr := co.lookup(ctx, "config", "--local", "--get", "remote.origin.url")
 	applied, err := co.commitOf(ctx, appliedRef)
-	co.URL, co.Applied = fmt.Sprintf("%.4096s", redact(url)), applied
+	co.URL = fmt.Sprintf("%.4096s", redact(url))
+	co.Applied = applied
 	head := "HEAD"
 	if co.Branch != "" {
 		head = "refs/heads/" + co.Branch
@@ -142,7 +144,9 @@ func (co *checkout) readFiles(ctx context.Context, r repository, pinned string) 
 		co.position = at
 	} else if at.Commit != pinned {
 		ahead, err := r.hasLocalCommits(ctx, "HEAD")
-		if co.outdated, co.ahead = true, co.ahead || ahead; err != nil {
+		co.outdated = true
+		co.ahead = co.ahead || ahead
+		if err != nil {
 			return err
 		}
 	}
@@ -163,7 +167,8 @@ func (co *checkout) readFiles(ctx context.Context, r repository, pinned string) 
 				return err
 			}
 		} else if r.isHidden(fields[0], name) {
-			co.hidden, edits = append(co.hidden, hiddenFile{r, name}), append(edits, name+" (hidden from git)")
+			co.hidden = append(co.hidden, hiddenFile{r, name})
+			edits = append(edits, name+" (hidden from git)")
 		}
 	}
 	for _, name := range edits {

@@ -102,7 +102,8 @@ func serveSSH(conn net.Conn, config *ssh.ServerConfig, dir string) {
 	for offered := range channels {
 		channel, requests, _ := offered.Accept()
 		for r := range requests {
-			if _ = r.Reply(true, nil); r.Type != "exec" {
+			_ = r.Reply(true, nil)
+			if r.Type != "exec" {
 				continue
 			}
 			cmd := exec.Command("git", "upload-pack", dir)
@@ -141,7 +142,8 @@ func TestSSHNeedsKeyAndKnownHost(t *testing.T) {
 			go serveSSH(conn, config, d.Path+"/origin")
 		}
 	}()
-	url, owner := fmt.Sprintf("ssh://git@%s/origin", l.Addr()), `"owner":"nobody"`
+	url := fmt.Sprintf("ssh://git@%s/origin", l.Addr())
+	owner := `"owner":"nobody"`
 	key := fmt.Sprintf(`"key":%q`, pem.EncodeToMemory(block))
 	hosts := fmt.Sprintf(`"knownHosts":%q`, knownhosts.Line([]string{l.Addr().String()}, signer.PublicKey()))
 	d.Refuses(from(url, "v1", owner, key), "Host key verification failed")

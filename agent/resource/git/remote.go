@@ -40,7 +40,8 @@ func (ch *change) connect() (disconnect func(), err error) {
 		ch.options = []string{"-c", "credential.helper=", "-c", fmt.Sprintf("credential.%s://%s.helper=%s", u.Scheme, u.Host, credentialHelper)}
 		ch.env = append(ch.env, "MUSTER_GIT_USERNAME="+cmp.Or(ch.want.Username, "git"), "MUSTER_GIT_PASSWORD="+ch.want.Password)
 	}
-	ssh, dir := "ssh -o BatchMode=yes -o ConnectTimeout=30 -o ServerAliveInterval=30", ""
+	ssh := "ssh -o BatchMode=yes -o ConnectTimeout=30 -o ServerAliveInterval=30"
+	dir := ""
 	if ch.want.Key != "" {
 		ssh += ` -o IdentitiesOnly=yes -i "$MUSTER_GIT_SSH/key"`
 	}

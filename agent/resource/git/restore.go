@@ -37,7 +37,8 @@ func (c *Collection) Record(ctx context.Context, id string, _ json.RawMessage, _
 		was.Directory = new(posix.AttrOf(c.sys, *co.directory))
 	}
 	o, err := resource.Found(was)
-	o.Exists, o.Dir = co.present, path.Dir(id)
+	o.Exists = co.present
+	o.Dir = path.Dir(id)
 	return o, err
 }
 
@@ -45,7 +46,8 @@ func (c *Collection) Record(ctx context.Context, id string, _ json.RawMessage, _
 func (c *Collection) Restore(ctx context.Context, id string, r resource.Release) (resource.Plan, error) {
 	var was original
 	co, err := c.inspect(ctx, id)
-	switch err = errors.Join(err, r.Decode(&was)); {
+	err = errors.Join(err, r.Decode(&was))
+	switch {
 	case err != nil:
 		return resource.Plan{}, err
 	case co.directory == nil:
@@ -87,7 +89,8 @@ func (co *checkout) planReturn(ctx context.Context, was original) (resource.Plan
 	}
 	if to.Branch != "" && to.Branch != co.Branch { // somebody may have worked on it
 		tip, err := co.commitOf(ctx, "refs/heads/"+to.Branch)
-		if to.Commit = cmp.Or(tip, to.Commit); err != nil {
+		to.Commit = cmp.Or(tip, to.Commit)
+		if err != nil {
 			return resource.Plan{}, err
 		}
 	}
@@ -116,7 +119,8 @@ func (co *checkout) planRemoval(ctx context.Context, found *sys.Attr) (resource.
 		return co.sys.Chown(co.dir, found.UID, found.GID)
 	}}
 	if found != nil || len(untracked) > 0 {
-		p.Effect, p.Detail = resource.Restored, "the checkout is removed; its directory and untracked files stay"
+		p.Effect = resource.Restored
+		p.Detail = "the checkout is removed; its directory and untracked files stay"
 	}
 	stays := map[string]bool{}
 	for _, name := range untracked {

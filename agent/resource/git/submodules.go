@@ -13,10 +13,12 @@ import (
 // Without a commit, each submodule is looked up in the commit at which its parent is now.
 func (co *checkout) listDropped(ctx context.Context, commit string) (dropped []repository, err error) {
 	for i, r := range co.submodules {
-		parent, revision := co.repository, commit
+		parent := co.repository
+		revision := commit
 		for _, above := range co.submodules[:i] {
 			if strings.HasPrefix(r.dir, above.dir+"/") {
-				parent, revision = above, ""
+				parent = above
+				revision = ""
 			}
 		}
 		if _, err := co.sys.Lstat(r.dir + "/.git"); isMissing(err) {

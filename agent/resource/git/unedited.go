@@ -14,7 +14,8 @@ func (r repository) listUnedited(ctx context.Context, status string) (unedited m
 	for line := range strings.SplitSeq(status, "\x00") {
 		// kind, change, submodule, modes in HEAD, index and directory, objects in HEAD and index, name
 		if f := strings.SplitN(line, " ", 9); len(f) == 9 && f[0] == "1" && f[1] == ".M" && f[4] == f[5] && strings.HasPrefix(f[5], "100") {
-			names, objects[f[8]] = append(names, f[8]), f[7]
+			names = append(names, f[8])
+			objects[f[8]] = f[7]
 		}
 	}
 	unedited = map[string]bool{}

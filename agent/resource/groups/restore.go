@@ -31,7 +31,8 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 	g, there, err := c.observe(id)
 	was := g
 	was.Members = nil
-	switch err = errors.Join(err, r.Decode(&was)); {
+	err = errors.Join(err, r.Decode(&was))
+	switch {
 	case err != nil:
 		return resource.Plan{}, err
 	case r.PutsBack() && !r.Dropped && (!there || g.GID == was.GID && !slices.Equal(g.Members, was.Members)): // it may have come back with a user

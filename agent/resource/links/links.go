@@ -85,7 +85,8 @@ func (c *Collection) compare(ctx context.Context, id string, want json.RawMessag
 	if ch.found, err = c.inspect(id); err != nil {
 		return ch, err
 	}
-	wanted, present := ch.Ensure != resource.Absent, ch.found.target != ""
+	wanted := ch.Ensure != resource.Absent
+	present := ch.found.target != ""
 	if ch.Hard() {
 		c.targets.Set(id, []string{ch.Target})
 		target, err := c.inspect(ch.Target)
@@ -134,7 +135,8 @@ func (c *Collection) leadsBack(name, target string) bool {
 				return true
 			}
 			if e, err := c.inspect(real); err == nil && e.target != "" && next == "" {
-				at, next = real, e.target
+				at = real
+				next = e.target
 			}
 		}
 		target = next

@@ -92,7 +92,8 @@ func TestUndoKeepsWhatAnEarlierChangeReplaced(t *testing.T) {
 
 func TestUndoPutsBackFileThatFollowedTheOriginal(t *testing.T) {
 	d := start(t)
-	h, forced := resourcetest.Host{d.Collection}, d.Expand(`{"path":"$D/link","target":"a","force":true}`)
+	h := resourcetest.Host{d.Collection}
+	forced := d.Expand(`{"path":"$D/link","target":"a","force":true}`)
 	d.Sh("echo data > link")
 	installed := h.Install(t, "links", "x", forced)
 	d.Sh("rm link; echo drift > link; chmod 640 link")

@@ -34,18 +34,21 @@ func (c *Collection) Record(_ context.Context, id string, want json.RawMessage, 
 	if err = errors.Join(err, keptErr); err != nil || !e.exists {
 		return resource.Original{Dir: path.Dir(id)}, err
 	}
-	was, digest := original{Attr: posix.AttrOf(c.sys, e.Info), Symbolic: []byte(e.target)}, ""
+	was := original{Attr: posix.AttrOf(c.sys, e.Info), Symbolic: []byte(e.target)}
+	digest := ""
 	var l collection.Link
 	if collection.Decode(id, want, &l) == nil && l.Hard() && e.Linked {
 		was.Hard = l.Target
 	}
-	if was.Later = e.hasData() && kept.exists && !(e.Type.IsRegular() && e.Linked); was.Later && e.Type.IsRegular() && e.Size <= maxCopy {
+	was.Later = e.hasData() && kept.exists && !(e.Type.IsRegular() && e.Linked)
+	if was.Later && e.Type.IsRegular() && e.Size <= maxCopy {
 		if digest, was.Attr, err = c.keep(id, copies); err != nil {
 			return resource.Original{}, err
 		}
 	}
 	o, err := resource.Found(was)
-	o.Dir, o.Copy = path.Dir(id), digest
+	o.Dir = path.Dir(id)
+	o.Copy = digest
 	return o, err
 }
 
@@ -89,7 +92,8 @@ func (c *Collection) Restore(_ context.Context, id string, r resource.Release) (
 	case !is.exists && (!r.Exists || r.Purge):
 		p.Effect = resource.Missing
 	case !r.Exists || r.Purge:
-		p.Effect, p.Do = resource.Removed, func(context.Context) error { return c.sys.Remove(id) }
+		p.Effect = resource.Removed
+		p.Do = func(context.Context) error { return c.sys.Remove(id) }
 	case was.Symbolic != nil && (is.target != string(was.Symbolic) || posix.AttrOf(c.sys, is.Info) != was.Attr):
 		p.Detail = "the link to " + string(was.Symbolic)
 		p.Do = func(context.Context) error { return c.sys.Symlink(string(was.Symbolic), id, was.Attr) }

@@ -210,11 +210,13 @@ func (p apk) commit(ctx context.Context, t transaction) error {
 }
 
 func (p apk) dependencies(_ context.Context, names []string) ([]string, error) {
-	g, name := newGraph(), ""
+	g := newGraph()
+	name := ""
 	err := pkgmgr.Lines(p.sys, pkgmgr.ApkInstalled, func(line string) {
 		switch key, value, _ := strings.Cut(line, ":"); key {
 		case "P":
-			name, g.provides[value] = value, nil
+			name = value
+			g.provides[value] = nil
 		case "p":
 			g.provides[name] = strings.Fields(value)
 		case "D":

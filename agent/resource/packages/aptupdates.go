@@ -51,7 +51,8 @@ var (
 
 // parseSources returns the indexes in the output of apt-cache policy, and whether each is for security.
 func parseSources(text string) map[string]bool {
-	sources, last := map[string]bool{}, ""
+	sources := map[string]bool{}
+	last := ""
 	text, _, _ = strings.Cut(text, "Pinned packages:")
 	for line := range strings.SplitSeq(text, "\n") {
 		if m := aptSource.FindStringSubmatch(line); m != nil {
@@ -75,7 +76,8 @@ func parseOffers(text string, security map[string]bool) map[string]offer {
 		key, value, _ := strings.Cut(strings.TrimSpace(line), ": ")
 		switch {
 		case !strings.HasPrefix(line, " "):
-			name, listed = strings.TrimSuffix(line, ":"), ""
+			name = strings.TrimSuffix(line, ":")
+			listed = ""
 			continue
 		case key == "Installed":
 			installed = value

@@ -99,7 +99,8 @@ func (l holdList) lines(section string) (lines []string) {
 			continue
 		}
 		key, _ := l.parse(line)
-		lines, open = append(lines, line), key != "" && l.file != pkgmgr.PacmanConf
+		lines = append(lines, line)
+		open = key != "" && l.file != pkgmgr.PacmanConf
 	}
 	return lines
 }
@@ -124,18 +125,21 @@ func (l holdList) edit(text, name string, on bool) string {
 	if section == "" {
 		section = "[" + l.section + "]\n"
 	}
-	lines, missing := l.lines(section), on
+	lines := l.lines(section)
+	missing := on
 	for i, line := range slices.Backward(lines) {
 		key, names := l.parse(line)
 		switch {
 		case key != "" && missing:
-			names, missing = append(names, name), false
+			names = append(names, name)
+			missing = false
 		case !on && slices.Contains(names, name):
 			names = without(names, []string{name})
 		default:
 			continue
 		}
-		if lines[i] = ""; len(names) > 0 {
+		lines[i] = ""
+		if len(names) > 0 {
 			lines[i] = key + "=" + strings.Join(names, " ") + "\n"
 		}
 	}

@@ -276,7 +276,8 @@ func (m manager) compare(ctx context.Context, id string, w Want) (resource.Diff,
 		}
 	}
 	d, err := m.diff(ctx, db, s, w)
-	switch busy = busy || pkgmgr.Lock(m.sys, m.name) != ""; {
+	busy = busy || pkgmgr.Lock(m.sys, m.name) != ""
+	switch {
 	case d.Empty():
 	case busy && s.incomplete():
 		d.Settle = settleUpgrade

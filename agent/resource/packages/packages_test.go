@@ -132,7 +132,8 @@ func TestUnavailableUnderRoot(t *testing.T) {
 }
 
 func TestChangesRunOneAtATime(t *testing.T) {
-	entered, leave := make(chan struct{}), make(chan struct{})
+	entered := make(chan struct{})
+	leave := make(chan struct{})
 	s := &blocking{entered: entered, leave: leave}
 	c := packages.New(s, packages.Options{})
 	first := make(chan error, 1)

@@ -46,14 +46,16 @@ func (p pacman) read(context.Context) (db database, err error) {
 	}
 	for _, entry := range sorted(entries) {
 		s := status{state: halfInstalled} // until pacman has written the description
-		if s.name, s.version = pkgmgr.CutVersion(entry); s.name == "" {
+		s.name, s.version = pkgmgr.CutVersion(entry)
+		if s.name == "" {
 			continue
 		}
 		field := ""
 		err := pkgmgr.Lines(p.sys, path.Join(pkgmgr.PacmanLocal, entry, "desc"), func(line string) {
 			switch {
 			case field == "" || line == "":
-				s.state, field = installedWord, line
+				s.state = installedWord
+				field = line
 			case field == "%ARCH%":
 				s.arch = line
 			case field == "%PROVIDES%":
@@ -311,7 +313,8 @@ func (p pacman) dependencies(ctx context.Context, names []string) ([]string, err
 	r, err := p.run(ctx, false, "-Qi")
 	g := newGraph()
 	for _, i := range parsePacmanInfo(r.Stdout) {
-		g.provides[i.name], g.needs[i.name] = i.provides, i.needs
+		g.provides[i.name] = i.provides
+		g.needs[i.name] = i.needs
 	}
 	return g.dependencies(names), err
 }

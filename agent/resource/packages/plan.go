@@ -30,7 +30,8 @@ func (m manager) plan(ctx context.Context, id string, w Want) (t transaction, er
 	case db.held(s.name) && w.Hold == nil:
 		return t, heldError(m.name, s.name)
 	case w.removes():
-		t, asked = transaction{remove: []string{s.name}, purge: w.Ensure == Purged}, append(asked, s.name)
+		t = transaction{remove: []string{s.name}, purge: w.Ensure == Purged}
+		asked = append(asked, s.name)
 	case db.held(s.name): // a dry run: the simulation would fail because of the hold that Apply ends first
 		return m.findAvailable(ctx, s, w.Version)
 	default:
@@ -62,9 +63,11 @@ func (m manager) plan(ctx context.Context, id string, w Want) (t transaction, er
 		asked = append(asked, dependencies...)
 	}
 	if others := without(t.removed, without(asked, kept)); len(others) > 0 {
-		verb, advice := "installing", "choose a package or version without this conflict"
+		verb := "installing"
+		advice := "choose a package or version without this conflict"
 		if w.removes() {
-			verb, advice = "removing", "keep this package"
+			verb = "removing"
+			advice = "keep this package"
 		}
 		return t, &collateralError{verb, strings.Join(others, ", "), advice}
 	}

@@ -119,9 +119,11 @@ var (
 
 func checkName(id, manager string) error {
 	name := pkgname.For(id, manager)
-	refused, advice := notPlain, "letters, digits and + - . _"
+	refused := notPlain
+	advice := "letters, digits and + - . _"
 	if manager == pkgname.Apt {
-		refused, advice = notDebian, "small letters, digits and + - ."
+		refused = notDebian
+		advice = "small letters, digits and + - ."
 	}
 	if !pkgname.Valid(name) || refused.MatchString(name) {
 		return fmt.Errorf("%q cannot be the name of a package for %s; use %s, or state another one in names", name, manager, advice)

@@ -55,12 +55,14 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 	if !r.Added && !r.Purge {
 		return c.toOriginal(ctx, m, id, r)
 	}
-	p, w := resource.Plan{Effect: resource.Removed}, Want{Ensure: resource.Absent, uninstalls: true}
+	p := resource.Plan{Effect: resource.Removed}
+	w := Want{Ensure: resource.Absent, uninstalls: true}
 	if r.States("hold") {
 		w.Hold = new(bool)
 	}
 	if r.Purge {
-		p.Detail, w.Ensure = "with its configuration", Purged
+		p.Detail = "with its configuration"
+		w.Ensure = Purged
 	}
 	once, err := r.Change.Once("packages", func() (any, error) { return m.planRemoval(ctx, w, r.Change.Unwanted(c.Name())) })
 	if err != nil {
@@ -101,14 +103,16 @@ func (c *Collection) toOriginal(ctx context.Context, m manager, id string, r res
 	if err != nil || !s.present() && !was.Replaced {
 		return resource.Plan{Effect: resource.Missing}, err
 	}
-	p, want := resource.Unchanged(), resource.State{}
+	p := resource.Unchanged()
+	want := resource.State{}
 	var changes []string
 	if was.Replaced && s.version != was.Version {
 		switch have, err := m.versions(ctx, s.name); {
 		case err != nil:
 			return p, err
 		case slices.Contains(have, was.Version):
-			want["version"], changes = was.Version, []string{"version " + was.Version}
+			want["version"] = was.Version
+			changes = []string{"version " + was.Version}
 		case s.present():
 			p.Detail += ", in version " + was.Version + ", which is no longer available"
 		case len(have) == 0:
@@ -118,7 +122,8 @@ func (c *Collection) toOriginal(ctx context.Context, m manager, id string, r res
 		}
 	}
 	if r.States("hold") {
-		if want["hold"] = was.Held; db.held(s.name) != was.Held {
+		want["hold"] = was.Held
+		if db.held(s.name) != was.Held {
 			changes = append(changes, "hold")
 		}
 	}
@@ -150,7 +155,8 @@ func (m manager) planRemoval(ctx context.Context, w Want, unwanted []string) (*r
 			return nil, err
 		}
 		if !d.Empty() {
-			all.ids, all.names = append(all.ids, id), append(all.names, s.name)
+			all.ids = append(all.ids, id)
+			all.names = append(all.names, s.name)
 		}
 	}
 	_, kept, err := m.peers(ctx, db, "", w)
@@ -185,7 +191,8 @@ func (all *removal) claim(id string, r resource.Release) (brought []string) {
 	}
 	for _, name := range without(all.unused, strings.Fields(string(before))) {
 		if by := all.claimed[name]; by == "" || by == id {
-			all.claimed[name], brought = id, append(brought, name)
+			all.claimed[name] = id
+			brought = append(brought, name)
 		}
 	}
 	return brought

@@ -38,7 +38,9 @@ func (d *rpmDatabase) read(ctx context.Context) ([]status, error) {
 	if strings.Contains(r.Stderr, "error:") { // its status may be 0 although it cannot open the database
 		return nil, fmt.Errorf("rpm cannot read its database: %.500s", strings.TrimSpace(r.Stderr))
 	}
-	d.stamp, d.expires, d.packages = stamp, time.Now().Add(time.Minute), parseRPMs(r.Stdout)
+	d.stamp = stamp
+	d.expires = time.Now().Add(time.Minute)
+	d.packages = parseRPMs(r.Stdout)
 	return d.packages, nil
 }
 
@@ -102,7 +104,8 @@ func (d *rpmDatabase) dependencies(ctx context.Context, names []string) ([]strin
 	for line := range strings.Lines(r.Stdout) {
 		if f := strings.Split(line, "\t"); len(f) == 3 {
 			name := rpmName(f[0])
-			g.provides[name], g.needs[name] = strings.Fields(f[1]), strings.Fields(f[2])
+			g.provides[name] = strings.Fields(f[1])
+			g.needs[name] = strings.Fields(f[2])
 		}
 	}
 	return g.dependencies(names), err

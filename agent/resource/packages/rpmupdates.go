@@ -41,7 +41,8 @@ func (p dnf) offers(ctx context.Context, _ map[string]status, keep []status) (ma
 	for name, newest := range all {
 		o := offer{version: possible[name], security: security[name] != ""}
 		if o.version == "" {
-			o.version, o.held = newest, patch.KeptBack
+			o.version = newest
+			o.held = patch.KeptBack
 		}
 		offers[name] = o
 	}
@@ -99,7 +100,8 @@ func (p zypper) offers(ctx context.Context, installed map[string]status, _ []sta
 	for name, newest := range all {
 		o := offer{version: possible[name], security: slices.Contains(fixed, name)}
 		if o.version == "" {
-			o.version, o.held = newest, patch.KeptBack
+			o.version = newest
+			o.held = patch.KeptBack
 		}
 		offers[name] = o
 	}

@@ -147,12 +147,14 @@ func (p zypper) candidate(ctx context.Context, name string) (string, error) {
 }
 
 func (p zypper) arguments(t transaction, options ...string) []string {
-	verb, names := []string{"remove", "--no-clean-deps"}, t.remove
+	verb := []string{"remove", "--no-clean-deps"}
+	names := t.remove
 	if t.orphans {
 		verb[1] = "--clean-deps"
 	}
 	if t.install != "" {
-		verb, names = append([]string{"install", "--no-force-resolution"}, p.options...), []string{t.target("=")}
+		verb = append([]string{"install", "--no-force-resolution"}, p.options...)
+		names = []string{t.target("=")}
 	}
 	if t.version != "" {
 		verb = append(verb, "--oldpackage")

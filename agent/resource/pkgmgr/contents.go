@@ -37,7 +37,8 @@ type File struct {
 
 // Verify returns an error unless a content is the package's version.
 func (f File) Verify(content io.Reader) error {
-	long, short := sha256.New(), sha1.New()
+	long := sha256.New()
+	short := sha1.New()
 	if _, err := io.Copy(io.MultiWriter(long, short), content); err != nil {
 		return err
 	}
@@ -144,7 +145,8 @@ func pacmanContents(s System, each func(File)) error {
 		if name == "" {
 			continue
 		}
-		digests, listing := map[string]string{}, false
+		digests := map[string]string{}
+		listing := false
 		if err := Lines(s, path.Join(PacmanLocal, entry, "mtree"), mtreeParser(digests)); err != nil {
 			return err
 		}
@@ -180,7 +182,8 @@ func apkParser(each func(File)) func(line string) {
 		key, value, _ := strings.Cut(line, ":")
 		if f.Path != "" && (key == "" || key == "F" || key == "R") {
 			each(f)
-			f.Path, f.Digest = "", ""
+			f.Path = ""
+			f.Digest = ""
 		}
 		switch key {
 		case "P":

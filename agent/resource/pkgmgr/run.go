@@ -28,7 +28,8 @@ type Locks interface {
 
 // Lock returns the lock that a running package manager holds, or "". It takes no lock itself.
 func Lock(l Locks, manager string) string {
-	held, names := l.Locked, []string{"/var/lib/dpkg/lock-frontend", "/var/lib/dpkg/lock"}
+	held := l.Locked
+	names := []string{"/var/lib/dpkg/lock-frontend", "/var/lib/dpkg/lock"}
 	switch manager {
 	case pkgname.Dnf, pkgname.Zypper:
 		names = append(inRPMDirs(".rpm.lock"), "/run/zypp.pid", "/run/yum.pid", "/var/lib/dnf/rpmdb_lock.pid")
@@ -167,7 +168,8 @@ func Edit(e Editor, name string, edit func(text string) string) error {
 		defer file.Close()
 		var i sys.Info
 		i, err = sys.Stat(file)
-		name, attr = target, sys.Attr{Perm: i.Perm, UID: int(i.UID), GID: int(i.GID)}
+		name = target
+		attr = sys.Attr{Perm: i.Perm, UID: int(i.UID), GID: int(i.GID)}
 	} else if errors.Is(err, fs.ErrNotExist) {
 		err = e.MkdirAll(path.Dir(name))
 	}
@@ -186,13 +188,16 @@ func Edit(e Editor, name string, edit func(text string) string) error {
 
 // CutSection splits an INI file around a section, which ends with its last setting. Without the section, before is the whole text.
 func CutSection(text, name string) (before, section, after string) {
-	start, end, at := len(text), len(text), 0
+	start := len(text)
+	end := len(text)
+	at := 0
 	for line := range strings.Lines(text) {
 		switch trimmed := strings.TrimSpace(line); {
 		case start < at && strings.HasPrefix(trimmed, "["):
 			return text[:start], text[start:end], text[end:]
 		case trimmed == "["+name+"]":
-			start, end = at, at+len(line)
+			start = at
+			end = at + len(line)
 		case start < at && trimmed != "" && trimmed[0] != '#':
 			end = at + len(line)
 		}

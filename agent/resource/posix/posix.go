@@ -59,7 +59,8 @@ func Resolve(ctx context.Context, s System, owner, group, mode string) (Stated, 
 		st.GID = g.GID
 	}
 	if s.Unprivileged() {
-		st.UID, st.GID = -1, -1
+		st.UID = -1
+		st.GID = -1
 	}
 	return st, nil
 }

@@ -67,7 +67,8 @@ func TestCompareModesAsNumbers(t *testing.T) {
 	if !reflect.DeepEqual(d, want) {
 		t.Errorf("Compare = %+v, want %+v", d, want)
 	}
-	if st, _ = posix.Resolve(t.Context(), accounts{unprivileged: true}, "web", "web", ""); st.UID != -1 || st.GID != -1 {
+	st, _ = posix.Resolve(t.Context(), accounts{unprivileged: true}, "web", "web", "")
+	if st.UID != -1 || st.GID != -1 {
 		t.Errorf("unprivileged: %+v, want no owner", st)
 	}
 }

@@ -113,7 +113,8 @@ func parseEntry(entry string) (s aptsource.Source) {
 	for line := range strings.Lines(entry) {
 		line = strings.TrimSpace(line)
 		key, value, assigns := strings.Cut(line, "=")
-		key, value = strings.ToLower(strings.TrimSpace(key)), aptsource.Redact(strings.TrimSpace(value))
+		key = strings.ToLower(strings.TrimSpace(key))
+		value = aptsource.Redact(strings.TrimSpace(value))
 		off := slices.Contains([]string{"0", "no", "false", "off", "never"}, strings.ToLower(value))
 		switch {
 		case entryURL.MatchString(line):
@@ -124,7 +125,8 @@ func parseEntry(entry string) (s aptsource.Source) {
 		case key == "baseurl", key == "server":
 			urls = append(urls, value)
 		case key == "mirrorlist", key == "metalink":
-			urls, options[aptsource.Mirrors] = append(urls, value), key
+			urls = append(urls, value)
+			options[aptsource.Mirrors] = key
 		case off && (key == "gpgcheck" || key == "siglevel"):
 			options[aptsource.Trusted] = "yes"
 		case !off && (key == "gpgcheck" || key == "enabled"), key == "siglevel" && value == pacmanSigned:
@@ -160,7 +162,8 @@ func (e entries) others(id string) (map[string]string, error) {
 		return nil, err
 	}
 	for _, name := range names {
-		if name = path.Join(path.Dir(own), name); name != own && path.Ext(name) == repoSuffix {
+		name = path.Join(path.Dir(own), name)
+		if name != own && path.Ext(name) == repoSuffix {
 			if texts[name], err = pkgmgr.ReadFile(e.sys, name); err != nil {
 				return nil, err
 			}
@@ -256,7 +259,8 @@ func (e entries) restore(_ context.Context, id string, r resource.Release) (reso
 	case is == was:
 		return resource.Unchanged(), nil
 	case was == "":
-		p.Effect, p.Detail = resource.Removed, ""
+		p.Effect = resource.Removed
+		p.Detail = ""
 	case len(notes(was, noteImported)) > 0: // its keys may have been deleted
 		p.Do = func(ctx context.Context) error { return e.add(ctx, id, parseEntry(was), false) }
 	}

@@ -23,7 +23,8 @@ func FuzzEntry(f *testing.F) {
 		parseEntry(location)
 		s, err := aptsource.Parse(location, nil)
 		for manager, d := range map[string]dialect{"dnf": dnf{}, "zypper": zypper{}, "pacman": pacman{}, "apk": apk{}} {
-			e, comments := entries{dialect: d, manager: manager}, ""
+			e := entries{dialect: d, manager: manager}
+			comments := ""
 			if err != nil || e.check("x", s) != nil {
 				continue
 			}

@@ -30,10 +30,13 @@ const (
 
 func TestApt(t *testing.T) {
 	if !guest.Inside() {
-		own, flat, other := guest.NewRepo(t), guest.NewRepo(t), guest.NewRepo(t)
+		own := guest.NewRepo(t)
+		flat := guest.NewRepo(t)
+		other := guest.NewRepo(t)
 		own.Add(t, guest.Deb{Name: "only-there", Version: "2"})
 		flat.Add(t, guest.Deb{Name: "only-there", Version: "1"})
-		right, wrong := own.Sign(t), other.Sign(t)
+		right := own.Sign(t)
+		wrong := other.Sign(t)
 		g := guest.Boot(t, guest.Options{})
 		other.Use(t, g)
 		own.Copy(t, g, "/srv/signed")
@@ -72,14 +75,15 @@ func want(location string) string {
 // snapshot returns all files of apt's configuration.
 func snapshot(t *testing.T) string {
 	var b strings.Builder
-	if err := filepath.WalkDir("/etc/apt", func(name string, d os.DirEntry, err error) error {
+	err := filepath.WalkDir("/etc/apt", func(name string, d os.DirEntry, err error) error {
 		if err != nil || d.IsDir() {
 			return err
 		}
 		text, err := os.ReadFile(name)
 		b.WriteString(name + "\n" + string(text))
 		return err
-	}); err != nil {
+	})
+	if err != nil {
 		t.Fatal(err)
 	}
 	return b.String()

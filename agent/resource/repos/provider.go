@@ -69,7 +69,8 @@ func (c *Collection) request(id string, raw json.RawMessage) (r request, err err
 	m, err := c.detect()
 	if err == nil {
 		r.Want, r.source, err = parse(id, raw)
-		r.provider, r.skip = c.providerOf(m), len(r.Managers) > 0 && !slices.Contains(r.Managers, m.Name)
+		r.provider = c.providerOf(m)
+		r.skip = len(r.Managers) > 0 && !slices.Contains(r.Managers, m.Name)
 	}
 	if err == nil && !r.skip {
 		err = r.check(id, r.source)

@@ -49,7 +49,8 @@ func (d *Directory) Expand(text string) string { return strings.ReplaceAll(text,
 func (d *Directory) Sh(script string) string {
 	d.T.Helper()
 	cmd := exec.Command("sh", "-ec", "umask 022; "+script)
-	cmd.Dir, cmd.Env = d.Path, []string{"PATH=" + sys.SearchPath, "HOME=" + d.Path, "D=" + d.Path}
+	cmd.Dir = d.Path
+	cmd.Env = []string{"PATH=" + sys.SearchPath, "HOME=" + d.Path, "D=" + d.Path}
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		d.T.Fatalf("%s: %v\n%s", script, err, out)
@@ -103,7 +104,8 @@ func (d *Directory) Install(want string) (uninstall func(resource.Effect)) {
 	return func(effect resource.Effect) {
 		d.T.Helper()
 		p, err := restorer.Restore(d.T.Context(), d.ID, resource.Release{History: resource.History{Original: found, Added: !found.Exists}})
-		if d.Must(err); p.Do != nil {
+		d.Must(err)
+		if p.Do != nil {
 			d.Must(p.Do(d.T.Context()))
 		}
 		if p.Effect != effect {

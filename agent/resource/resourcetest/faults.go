@@ -105,7 +105,8 @@ func (s suite) applyFaults(t *testing.T, st *stage) (failed int) {
 	var fault string
 	for before := s.c.Stable(t); len(st.calls) > 0; {
 		fault = failDuring(t, st.calls[0], func() { _, err = s.col.Apply(t.Context(), s.c.ID, json.RawMessage(st.want)) })
-		if st.calls = st.calls[1:]; fault != "" {
+		st.calls = st.calls[1:]
+		if fault != "" {
 			failed++
 		}
 		if !s.c.Slow || err == nil || s.c.Stable(t) != before {

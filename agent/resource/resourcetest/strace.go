@@ -33,7 +33,8 @@ type call struct {
 // parseCalls returns the calls in the output of strace that a test can make fail.
 func parseCalls(trace string) []call {
 	var calls []call
-	seen, texts := map[call]int{}, map[string]bool{}
+	seen := map[call]int{}
+	texts := map[string]bool{}
 	volatile := regexp.MustCompile(`0x\w+|\d+|\{.*| = .*`) // addresses, descriptors, process ids and results
 	for _, m := range regexp.MustCompile(`(?m)^(\w+)\((?:\d+<(/[^>]*)>)?.*$`).FindAllStringSubmatch(trace, -1) {
 		c := call{name: m[1]}
@@ -43,7 +44,8 @@ func parseCalls(trace string) []call {
 		case c.name == "close":
 			continue // strace skips a call that it fails, but Linux always closes
 		case c.name == "read" || c.name == "write":
-			if c.path = m[2]; c.path == "" {
+			c.path = m[2]
+			if c.path == "" {
 				continue // cannot be told from the runtime's own
 			}
 			if strings.HasSuffix(c.path, "/testlog.txt") {
@@ -55,7 +57,9 @@ func parseCalls(trace string) []call {
 		if c.name == "read" {
 			text = volatile.ReplaceAllString(c.path, "")
 		}
-		c.nth, c.repeated, texts[text] = seen[c], texts[text], true
+		c.nth = seen[c]
+		c.repeated = texts[text]
+		texts[text] = true
 		calls = append(calls, c)
 	}
 	return calls
@@ -85,7 +89,9 @@ func listCalls(t *testing.T, do func()) []call {
 // strace runs do on a thread to which strace is attached, and returns the trace. Other threads and child processes are not traced.
 func strace(t *testing.T, do func(), args ...string) string {
 	t.Helper()
-	thread, work, done := make(chan int), make(chan func()), make(chan struct{})
+	thread := make(chan int)
+	work := make(chan func())
+	done := make(chan struct{})
 	defer close(work) // other goroutines may use the thread only when strace has left
 	go func() {
 		runtime.LockOSThread()
@@ -109,7 +115,8 @@ func strace(t *testing.T, do func(), args ...string) string {
 	out := bufio.NewReader(pipe)
 	for printed := ""; !strings.HasSuffix(printed, " attached\n"); {
 		line, err := out.ReadString('\n')
-		if printed += line; err != nil {
+		printed += line
+		if err != nil {
 			t.Skipf("strace cannot attach to this process: %s", printed)
 		}
 	}

@@ -31,7 +31,8 @@ func (s systemd) findAlias(ctx context.Context, b *bus, name string) string {
 	for file := range strings.FieldsSeq(r.Stdout) {
 		units = append(units, path.Base(file))
 	}
-	if units = slices.Compact(units); err != nil || len(units) != 1 {
+	units = slices.Compact(units)
+	if err != nil || len(units) != 1 {
 		return ""
 	}
 	return units[0]
@@ -56,9 +57,11 @@ func parseInstall(text, id string) map[string][]string {
 	base := strings.TrimSuffix(id, path.Ext(id))
 	prefix, instance, _ := strings.Cut(base, "@")
 	text = strings.NewReplacer("\\\n", " ", "%n", id, "%N", base, "%p", prefix, "%i", instance).Replace(text)
-	install, section := map[string][]string{}, ""
+	install := map[string][]string{}
+	section := ""
 	for line := range strings.Lines(text) {
-		if line = strings.TrimSpace(line); strings.HasPrefix(line, "[") {
+		line = strings.TrimSpace(line)
+		if strings.HasPrefix(line, "[") {
 			section = line
 		} else if key, words, ok := strings.Cut(line, "="); ok && section == "[Install]" {
 			key = strings.TrimSpace(key)

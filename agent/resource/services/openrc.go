@@ -62,7 +62,8 @@ func (o openRC) daemonState(s script, reported string) (string, error) {
 	daemons, err := livePIDs(o.sys, own...)
 	children, childErr := livePIDs(o.sys, option(s, "child_pid"))
 	supervised, optionErr := exists(o.sys, option(s, "respawn_max"))
-	switch err = cmp.Or(err, childErr, optionErr); {
+	err = cmp.Or(err, childErr, optionErr)
+	switch {
 	case len(children) > 0:
 		return stateStarted, err
 	case len(daemons) == 0:

@@ -35,7 +35,8 @@ func (c *Collection) Record(ctx context.Context, id string, _ json.RawMessage, _
 
 // packageOf returns the package that has a file, or "". The package may name it with or without /usr.
 func (c *Collection) packageOf(ctx context.Context, name string) string {
-	if name = strings.TrimPrefix(name, "/usr"); name == "" {
+	name = strings.TrimPrefix(name, "/usr")
+	if name == "" {
 		return ""
 	}
 	return pkgmgr.Owner(ctx, c.sys, name, "/usr"+name)
@@ -52,7 +53,8 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 	if err := r.Decode(&was); err != nil {
 		return resource.Plan{}, err
 	}
-	is, to := s.switches, was.switches
+	is := s.switches
+	to := was.switches
 	withPackage := r.Change.Effect(ctx, "packages", r.Package).Gone() || r.Change.Effect(ctx, "packages", was.Package).Gone()
 	ends := r.Purge || r.Added && r.Package == "" && (r.Exists || r.States("running")) || withPackage
 	switch {
@@ -98,12 +100,15 @@ func (c *Collection) planStop(id string, is, to switches, ends bool) resource.Pl
 
 // switchTo returns the attributes that differ, also in words.
 func switchTo(is, to switches) (resource.State, string) {
-	want, words := resource.State{}, []string{}
+	want := resource.State{}
+	words := []string{}
 	if is.Enabled != to.Enabled {
-		want["enabled"], words = to.Enabled, append(words, map[bool]string{true: "enabled", false: "disabled"}[to.Enabled])
+		want["enabled"] = to.Enabled
+		words = append(words, map[bool]string{true: "enabled", false: "disabled"}[to.Enabled])
 	}
 	if is.Running != to.Running {
-		want["running"], words = to.Running, append(words, map[bool]string{true: "running", false: "stopped"}[to.Running])
+		want["running"] = to.Running
+		words = append(words, map[bool]string{true: "running", false: "stopped"}[to.Running])
 	}
 	return want, strings.Join(words, ", ")
 }

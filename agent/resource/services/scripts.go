@@ -89,7 +89,8 @@ func (p scripts) check(ctx context.Context, id string, w Want) (d resource.Diff,
 		if err != nil {
 			return d, err
 		}
-		if d = compare(w, s); d.Expected["running"] == nil {
+		d = compare(w, s)
+		if d.Expected["running"] == nil {
 			return d, nil
 		}
 		if t, err := findTransition(id); err != nil || t.script || t.runlevel {

@@ -233,7 +233,8 @@ func (s service) behavior(t *testing.T) {
 
 func (s service) restarts(t *testing.T) {
 	for _, verb := range []string{services.Restart, services.TryReload} { // the scripts cannot reload
-		before, started := s.pid(t), time.Now().UnixNano()
+		before := s.pid(t)
+		started := time.Now().UnixNano()
 		if done, _ := s.c.Done(t.Context(), s.name, resource.Action{Verb: verb}, started); done {
 			t.Errorf("Done before %s", verb)
 		}

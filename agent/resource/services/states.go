@@ -93,7 +93,8 @@ type observation interface {
 // needed returns the steps that remove a difference. A service that fulfils both values of running is started when it is enabled, and
 // stopped when it is disabled.
 func needed(w Want, d resource.Diff) (start, stop, enable, disable bool) {
-	enable, disable = d.Expected["enabled"] == true, d.Expected["enabled"] == false
+	enable = d.Expected["enabled"] == true
+	disable = d.Expected["enabled"] == false
 	start = d.Expected["running"] == true || enable && w.Running != nil && *w.Running
 	stop = d.Expected["running"] == false || disable && w.Running != nil && !*w.Running
 	return start, stop, enable, disable

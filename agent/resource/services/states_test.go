@@ -54,7 +54,8 @@ func transitional(r stateRow) stateRow {
 
 func TestEachUnitFileStateIsUnderstood(t *testing.T) {
 	const plain, outside = `unit "$RUN" "$BOOT"; `, `unit "$RUN" "$BOOT"; mv $U.service /opt; `
-	started, stopped := on("is enabled active"), off("is disabled inactive")
+	started := on("is enabled active")
+	stopped := off("is disabled inactive")
 	testStates(t, "enabled", []stateRow{
 		row("enabled", plain+"systemctl enable --now $U", "enabled", "true", stopped),
 		row("disabled-without-reload", plain+"systemctl enable --now $U; systemctl show $U; rm /etc/systemd/system/*.wants/$U.service", "disabled", "false", started),
@@ -86,7 +87,8 @@ func TestEachActiveStateIsUnderstood(t *testing.T) {
 		counted = `unit Type=oneshot "ExecStart=/bin/sh -c 'echo >>/run/$U'"`
 		once    = "test $(wc -l </run/$U) = 1"
 	)
-	started, stopped := on("is static active"), off("is static inactive")
+	started := on("is static active")
+	stopped := off("is static inactive")
 	testStates(t, "running", []stateRow{
 		row("active", `unit "$RUN"`+start, " active/running", "true", stopped),
 		row("exited", `unit Type=oneshot RemainAfterExit=yes ExecStart=/bin/true`+start, " active/exited", "true", stopped),

@@ -118,7 +118,8 @@ func (u unit) checkUsable(name string) error {
 }
 
 func (s systemd) act(ctx context.Context, id string, a action) error {
-	name, method := unitName(id), "RestartUnit"
+	name := unitName(id)
+	method := "RestartUnit"
 	if a.reload {
 		method = "ReloadOrRestartUnit"
 	}

@@ -114,7 +114,9 @@ func suite(t *testing.T, c *services.Collection) {
 	if d, err := c.Apply(t.Context(), "demo.service", json.RawMessage(`{"running":false}`)); err != nil || len(d.Expected) != 1 {
 		t.Errorf("Apply = %v, %v", d, err)
 	}
-	if a, e := systemctl(t, "is-active", "demo"), systemctl(t, "is-enabled", "demo"); a != "inactive" || e != "enabled" {
+	a := systemctl(t, "is-active", "demo")
+	e := systemctl(t, "is-enabled", "demo")
+	if a != "inactive" || e != "enabled" {
 		t.Errorf("only running was stated; systemctl says %s, %s", a, e)
 	}
 	for want, state := range map[string]string{`{"running":true,"enabled":false}`: "active disabled", `{"running":false,"enabled":true}`: "inactive enabled"} {
@@ -279,7 +281,8 @@ func watches(t *testing.T, c *services.Collection) {
 		ended <- c.Watch(ctx, []string{"demo", "real", "not-yet"}, func(id string) { mu.Lock(); defer mu.Unlock(); count[id]++ })
 	}()
 	poll.Until(t, "an event for a stop", func() bool { systemctl(t, "restart", "demo"); return of("demo") > 0 })
-	before, other := of("demo"), of("real")
+	before := of("demo")
+	other := of("real")
 	pid := strings.TrimPrefix(systemctl(t, "show", "-p", "MainPID", "demo"), "MainPID=")
 	if err := exec.Command("kill", "-9", pid).Run(); err != nil {
 		t.Fatal(err)

@@ -46,9 +46,13 @@ func (v sysV) enabled(s script) (bool, error) {
 
 // setEnabled registers a new script first: update-rc.d only renames links that exist.
 func (v sysV) setEnabled(ctx context.Context, s script, on bool) error {
-	register, enable, disable := []string{v.tool, s.name, "defaults"}, "enable", "disable"
+	register := []string{v.tool, s.name, "defaults"}
+	enable := "enable"
+	disable := "disable"
 	if v.tool == "chkconfig" {
-		register, enable, disable = []string{v.tool, "--add", s.name}, "on", "off"
+		register = []string{v.tool, "--add", s.name}
+		enable = "on"
+		disable = "off"
 	}
 	if !on {
 		return run(ctx, v.sys, v.tool, s.name, disable)

@@ -80,8 +80,10 @@ func (u *unit) read(p map[string]dbus.Variant) {
 		"UnitFileState": &u.file, "Result": &u.result, "FragmentPath": &u.fragment, "SourcePath": &u.source} {
 		*to = value[string](p, key)
 	}
-	u.activeSince, u.changedAt = value[uint64](p, "ActiveEnterTimestamp"), value[uint64](p, "StateChangeTimestamp")
-	u.stale, u.dropIns = value[bool](p, "NeedDaemonReload"), value[[]string](p, "DropInPaths")
+	u.activeSince = value[uint64](p, "ActiveEnterTimestamp")
+	u.changedAt = value[uint64](p, "StateChangeTimestamp")
+	u.stale = value[bool](p, "NeedDaemonReload")
+	u.dropIns = value[[]string](p, "DropInPaths")
 	u.exitStatus = value[int32](p, "ExecMainStatus")
 	u.skipped = value[uint64](p, "ConditionTimestamp") != 0 && !value[bool](p, "ConditionResult")
 	u.wanted = len(value[[]string](p, "WantedBy"))+len(value[[]string](p, "RequiredBy")) > 0

@@ -66,7 +66,8 @@ func (p scripts) watchTargets(ctx context.Context, ids []string, changed func(id
 	defer stop()
 	search := time.NewTimer(watchStart)
 	defer search.Stop()
-	events, ended := make(chan []string), make(chan error, 1)
+	events := make(chan []string)
+	ended := make(chan error, 1)
 	send := func(ids []string) {
 		select {
 		case events <- ids:
@@ -95,7 +96,8 @@ func (p scripts) watchTargets(ctx context.Context, ids []string, changed func(id
 				return nil
 			}
 			if afterGap {
-				affected, afterGap = ids, false
+				affected = ids
+				afterGap = false
 			}
 			search.Reset(daemonSearch)
 		}

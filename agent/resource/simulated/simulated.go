@@ -176,7 +176,8 @@ func (s *fakeCollection) Apply(_ context.Context, id string, want json.RawMessag
 		err = atomicfile.Write(s.file, b)
 	}
 	if err != nil {
-		if delete(s.items, id); had {
+		delete(s.items, id)
+		if had {
 			s.items[id] = old
 		}
 		return resource.Diff{}, fmt.Errorf("save the simulated %s: %w", s.name, err)

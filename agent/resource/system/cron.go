@@ -115,7 +115,8 @@ func (k cron) exports(ctx context.Context, job cronJob, environment map[string]s
 		text += "export " + name + "='" + strings.ReplaceAll(environment[name], "'", `'\''`) + "'\n"
 	}
 	user, found, err := k.Machine.LookupUser(ctx, job.user)
-	if f = rootFile(text, 0o400); found {
+	f = rootFile(text, 0o400)
+	if found {
 		f.Attr.UID = user.UID
 	}
 	return f, ". " + job.variables.Path + "; ", err
@@ -210,7 +211,8 @@ func (k cron) Plan(ctx context.Context, id string, a *collection.CronEntry) (res
 	case provider.Name != busybox:
 		d = job.compareContent(a, f)
 	case !slices.Equal(lines, []string{line + job.mark}):
-		if d = compareCronLine(a, strings.TrimSuffix(lines[0], job.mark), prefix); d.Empty() {
+		d = compareCronLine(a, strings.TrimSuffix(lines[0], job.mark), prefix)
+		if d.Empty() {
 			d = textfile.Ineffective(job.line.Path + " was changed")
 		}
 	case string(variables.Data) != string(exports.Data) || variables.Attr != exports.Attr:

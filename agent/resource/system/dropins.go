@@ -114,7 +114,8 @@ func (c timerCollection) Restore(ctx context.Context, id string, r resource.Rele
 		finish = c.machine.reloadSystemd
 	}
 	if p.Effect == resource.Stays {
-		p.Effect, p.Detail = resource.Restored, "its drop-in files"
+		p.Effect = resource.Restored
+		p.Detail = "its drop-in files"
 	}
 	p.Do = func(ctx context.Context) error {
 		for _, name := range disabled {

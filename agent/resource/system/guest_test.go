@@ -26,7 +26,8 @@ type host = resourcetest.Host
 // TestInGuest also tests the collections of package entries, which saves a guest.
 func TestInGuest(t *testing.T) {
 	if !guest.Inside() {
-		g, repo := guest.Boot(t, guest.Options{}), guest.NewRepo(t)
+		g := guest.Boot(t, guest.Options{})
+		repo := guest.NewRepo(t)
 		repo.Fetch(t, "cron", "busybox-static", "p11-kit", "openssh-server")
 		repo.Copy(t, g, "/debs")
 		g.RunInside(t)

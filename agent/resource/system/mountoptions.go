@@ -54,7 +54,9 @@ func sameOption(name, stated, found string) bool {
 
 // contradictedOptions returns the kernel's values of the stated options that have another one.
 func contradictedOptions(a *collection.Mount, live *liveMount) map[string]string {
-	stated, found, other := optionValues(a.Options), optionValues(live.Options), map[string]string{}
+	stated := optionValues(a.Options)
+	found := optionValues(live.Options)
+	other := map[string]string{}
 	for name, omitted := range shownOptions(live.FSType) {
 		if value := cmp.Or(found[name], omitted); stated[name] != "" && !a.HasOption("bind") && !sameOption(name, stated[name], value) {
 			other[name] = value
@@ -71,7 +73,8 @@ func resets(a *collection.Mount, live *liveMount) (options string) {
 		"ext4":  {"commit": "commit=0", "discard": "nodiscard", "nobarrier": "barrier", "nodelalloc": "delalloc"},
 		"btrfs": {"compress": "compress=no", "compress-force": "compress=no", "commit": "commit=30", "autodefrag": "noautodefrag"},
 	}[live.FSType]
-	stated, found := optionValues(a.Options), optionValues(live.Options)
+	stated := optionValues(a.Options)
+	found := optionValues(live.Options)
 	for _, name := range slices.Sorted(maps.Keys(defaults)) {
 		_, isStated := stated[name]
 		if _, isSet := found[name]; isSet && !isStated && !a.HasOption("bind") {
@@ -86,7 +89,8 @@ func resets(a *collection.Mount, live *liveMount) (options string) {
 
 // keptOptions returns the options that are still in effect from entries of fstab, and that the wanted state does not have.
 func keptOptions(entries []string, wanted, now string) (kept []string) {
-	was, is := optionValues(parseFstabLine(wanted).Options), parseFstabLine(now)
+	was := optionValues(parseFstabLine(wanted).Options)
+	is := parseFstabLine(now)
 	for option := range strings.SplitSeq(is.Options, ",") {
 		name, value, _ := strings.Cut(option, "=")
 		old, had := was[name]

@@ -85,13 +85,16 @@ func (k mounts) Read(_ context.Context, id string) (resource.State, error) {
 	live, err := mountedAt(id)
 	state := resource.State{"present": live != nil || len(lines) > 0, "mounted": live != nil, "persist": len(lines) > 0}
 	if live != nil {
-		state["device"], state["fstype"], state["options"] = live.Device, live.FSType, live.Options
+		state["device"] = live.Device
+		state["fstype"] = live.FSType
+		state["options"] = live.Options
 	}
 	return state, cmp.Or(fileErr, err)
 }
 
 func (k mounts) Plan(ctx context.Context, id string, a *collection.Mount) (resource.Diff, func() error, error) {
-	a.FSType, a.Options = cmp.Or(a.FSType, "auto"), cmp.Or(a.Options, "defaults")
+	a.FSType = cmp.Or(a.FSType, "auto")
+	a.Options = cmp.Or(a.Options, "defaults")
 	lines, fileErr := k.Lines(fstabPart(id))
 	live, err := mountedAt(id)
 	d := textfile.Presence(a.Ensure, live != nil || len(lines) > 0)
@@ -141,7 +144,8 @@ func restOfBoot() time.Duration {
 }
 
 func compareFstab(a *collection.Mount, lines []string) (d resource.Diff) {
-	if compare(&d, "persist", trueByDefault(a.Persist), len(lines) > 0); !d.Empty() {
+	compare(&d, "persist", trueByDefault(a.Persist), len(lines) > 0)
+	if !d.Empty() {
 		return d
 	}
 	for _, line := range lines {
@@ -225,7 +229,8 @@ func (k mounts) checkPath(name string) error {
 		} else if err != nil {
 			return ignoreMissing(err)
 		}
-		if name = target; !path.IsAbs(target) {
+		name = target
+		if !path.IsAbs(target) {
 			name = dir + target
 		}
 	}

@@ -132,7 +132,8 @@ func findMount(table, point string) (top *liveMount) {
 	var earlier []*liveMount
 	for line := range strings.Lines(table) {
 		before, after, _ := strings.Cut(line, " - ")
-		f, g := tableFields(before), tableFields(after)
+		f := tableFields(before)
+		g := tableFields(after)
 		if len(f) < 6 || len(g) < 3 || g[0] == "autofs" {
 			continue
 		}
@@ -222,7 +223,9 @@ func optionsInEffect(a *collection.Mount, live *liveMount) string {
 			replace(flag, opposite)
 		}
 	}
-	if wanted, found := sizeInPages(a.Options), sizeInPages(live.Options); live.FSType == "tmpfs" && wanted != 0 && found != 0 && wanted != found {
+	wanted := sizeInPages(a.Options)
+	found := sizeInPages(live.Options)
+	if live.FSType == "tmpfs" && wanted != 0 && found != 0 && wanted != found {
 		replace("size", "size="+sizeOption(live.Options))
 	}
 	other := contradictedOptions(a, live)

@@ -24,7 +24,8 @@ func TestProcIsRemountedWhateverItsSourceAndGetsItsOptionsBack(t *testing.T) {
 	}
 	const proc, state = `{"path":"/proc","device":"none","fstype":"proc","options":`, `findmnt -no SOURCE,OPTIONS /proc`
 	sh(t, `mount -t proc proc /proc`) // the machine's own instance must not change
-	h, found := newHost(t, sys.Options{}), sh(t, state)
+	h := newHost(t, sys.Options{})
+	found := sh(t, state)
 	installed := h.Install(t, "mounts", "x", proc+`"hidepid=2,gid=5,nodiratime"}`)
 	sh(t, `mount -o remount,hidepid=1 /proc`)
 	installed.Repair(t, "options")

@@ -102,7 +102,8 @@ func testCertificates(t *testing.T, h host) {
 	const trusted = `for n in a b; do for store in -no-CAfile '-no-CApath -no-CAstore -CAfile /etc/ssl/certs/ca-certificates.crt'; do
 		if openssl verify $store /run/$n.crt >/dev/null 2>&1; then printf $n; fi; done; done`
 	sh(t, `sed -i '$!d' /etc/ca-certificates.conf; rm /etc/ssl/certs/*; update-ca-certificates`) // it is slow with all authorities
-	a, b := newAuthority(t, "a"), newAuthority(t, "b")
+	a := newAuthority(t, "a")
+	b := newAuthority(t, "b")
 	resourcetest.Run(t, h.Get("certificates"), resourcetest.Case{
 		ID: "x", Want: a, Other: b, Absent: absent, Slow: true,
 		Snapshot: contents("/etc/ssl/certs/ca-certificates.crt"), Disturb: running(": >/etc/ssl/certs/ca-certificates.crt"), Invalid: map[string]string{

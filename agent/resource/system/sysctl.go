@@ -51,7 +51,8 @@ func singleSpaced(text string) string { return strings.Join(strings.Fields(text)
 
 // sameValue compares values as the kernel reads them: numbers have any base, and writing a few of several leaves the others.
 func sameValue(wanted, observed string) bool {
-	w, o := strings.Fields(wanted), strings.Fields(observed)
+	w := strings.Fields(wanted)
+	o := strings.Fields(observed)
 	return slices.Equal(w, o) || len(w) > 0 && len(w) <= len(o) && slices.EqualFunc(w, o[:len(w)], func(a, b string) bool {
 		number, err := strconv.ParseInt(a, 0, 64)
 		return err == nil && strconv.FormatInt(number, 10) == b
@@ -124,7 +125,8 @@ func (k sysctl) plan(ctx context.Context, id string, a *collection.Sysctl) (d re
 	if err = cmp.Or(ownErr, lastErr, err); err != nil || a.Ensure == resource.Absent {
 		return textfile.Presence(a.Ensure, len(ownLines)+len(lastLines) > 0), func() error { return cmp.Or(k.Set(ctx, own), k.Set(ctx, last)) }, err
 	}
-	value, persist := strings.TrimSpace(*a.Value), trueByDefault(a.Persist)
+	value := strings.TrimSpace(*a.Value)
+	persist := trueByDefault(a.Persist)
 	compare(&d, "persist", persist, len(ownLines) > 0)
 	overridden := false
 	for i, line := range append(ownLines, lastLines...) {

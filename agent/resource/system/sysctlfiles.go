@@ -73,7 +73,8 @@ func findOverride(id string, a *collection.Sysctl) (file string, err error) {
 					file = name
 				}
 			} else if key == id {
-				if file = name; sameValue(*a.Value, value) {
+				file = name
+				if sameValue(*a.Value, value) {
 					file = ""
 				}
 			}

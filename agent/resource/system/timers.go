@@ -62,7 +62,8 @@ func unquoteWords(text string) (words []string) {
 			word, _ = strconv.Unquote(quoted) // it is valid
 			rest = text[len(quoted):]
 		}
-		words, text = append(words, strings.ReplaceAll(word, "%%", "%")), rest
+		words = append(words, strings.ReplaceAll(word, "%%", "%"))
+		text = rest
 	}
 	return words
 }
@@ -73,7 +74,8 @@ func timerFiles(id string, a *collection.Timer) (files []textfile.File, descript
 	for _, word := range a.Command {
 		command = append(command, quoteWord(strings.ReplaceAll(word, "$", "$$")))
 	}
-	environment, escape := header, strings.NewReplacer(`\`, `\\`, `"`, `\"`)
+	environment := header
+	escape := strings.NewReplacer(`\`, `\\`, `"`, `\"`)
 	for _, name := range slices.Sorted(maps.Keys(a.Environment)) {
 		environment += name + `="` + escape.Replace(a.Environment[name]) + "\"\n"
 	}
@@ -104,7 +106,8 @@ func assignments(text string) map[string]string {
 
 // compareUnits returns the attributes that differ in the text of both units and in that of the variables.
 func compareUnits(a *collection.Timer, text, variables string) (d resource.Diff) {
-	values, environment := assignments(text), map[string]string{}
+	values := assignments(text)
+	environment := map[string]string{}
 	compare(&d, "calendar", a.Calendar, values["OnCalendar"])
 	compare(&d, "user", cmp.Or(a.User, "root"), cmp.Or(values["User"], "root"))
 	compare(&d, "persistent", a.Persistent, slices.Contains([]string{"true", "yes", "on", "1"}, values["Persistent"]))
@@ -259,7 +262,8 @@ func compareTimer(id string, a *collection.Timer, found []textfile.File, started
 	for i, p := range timerParts(id)[:bootLink] {
 		if whole := compareFile(p, found[i], wanted[i]); !whole.Empty() {
 			units := string(found[serviceFile].Data) + "\n" + string(found[timerFile].Data)
-			if d = compareUnits(a, units, string(found[environmentFile].Data)); d.Empty() {
+			d = compareUnits(a, units, string(found[environmentFile].Data))
+			if d.Empty() {
 				return whole
 			}
 		}

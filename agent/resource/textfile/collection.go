@@ -215,7 +215,8 @@ func (c *Collection[A]) Record(ctx context.Context, id string, want json.RawMess
 		if r.Parts[i], err = p.save(f); err != nil {
 			return o, err
 		}
-		if o.Exists = o.Exists || p.existed(r.Parts[i]); i == 0 {
+		o.Exists = o.Exists || p.existed(r.Parts[i])
+		if i == 0 {
 			o.Dir = path.Dir(p.Path)
 		}
 	}
@@ -261,13 +262,17 @@ func (c *Collection[A]) Restore(ctx context.Context, id string, release resource
 		return resource.Plan{}, err
 	}
 	var deleted []string
-	differs, revoked, restorations := now != r.Live, false, make([]restoration, len(parts))
+	differs := now != r.Live
+	revoked := false
+	restorations := make([]restoration, len(parts))
 	for i, p := range parts {
 		one, err := c.planPart(p, r, r.Parts[i], release)
 		if err != nil {
 			return resource.Plan{}, err
 		}
-		restorations[i], differs, revoked = one, differs || !one.after.equal(one.before), revoked || one.revoked
+		restorations[i] = one
+		differs = differs || !one.after.equal(one.before)
+		revoked = revoked || one.revoked
 		if one.before.Exists && !one.after.Exists && !p.Private {
 			deleted = append(deleted, p.Path)
 		}
@@ -304,7 +309,8 @@ type restoration struct {
 }
 
 func (c *Collection[A]) planPart(p Part, r record[A], saved savedPart, release resource.Release) (one restoration, err error) {
-	one.Part, one.missing = p, saved
+	one.Part = p
+	one.missing = saved
 	if one.before, err = c.editor.Get(p); err != nil {
 		return one, err
 	}
@@ -327,7 +333,8 @@ func (c *Collection[A]) planPart(p Part, r record[A], saved savedPart, release r
 	if err != nil {
 		return one, err
 	}
-	one.saved, p.Disposable = saved, p.Disposable || release.Undo && !one.before.Exists
+	one.saved = saved
+	p.Disposable = p.Disposable || release.Undo && !one.before.Exists
 	one.recreates = p.Disposable
 	one.after, err = p.restore(one.before, saved)
 	return one, err
@@ -346,7 +353,8 @@ func isAbsent(applied json.RawMessage, recorded any) bool {
 func (e *Editor) restore(ctx context.Context, all []restoration) error {
 	for _, one := range all {
 		p := one.Part
-		p.Validate, p.Disposable = nil, one.recreates
+		p.Validate = nil
+		p.Disposable = one.recreates
 		if err := e.update(ctx, p, func(f File) (File, error) { return p.restore(f, one.saved) }); err != nil {
 			return err
 		}

@@ -212,7 +212,8 @@ func (at location) write(f File, isNew bool) error {
 		}
 	}
 	if at.m.Unprivileged() {
-		f.Attr.UID, f.Attr.GID = -1, -1
+		f.Attr.UID = -1
+		f.Attr.GID = -1
 	}
 	if f.Link != "" {
 		return at.m.Symlink(f.Link, at.name, f.Attr)
@@ -223,7 +224,8 @@ func (at location) write(f File, isNew bool) error {
 // WithCandidate calls use with a hidden file that has a content. The file is beside name, so that relative includes work, unless the
 // directory is missing or other users could replace the file there.
 func (e *Editor) WithCandidate(ctx context.Context, name string, content []byte, use func(ctx context.Context, candidate string) error) error {
-	dir, base := path.Dir(name), ".muster-check-"+path.Base(name)
+	dir := path.Dir(name)
+	base := ".muster-check-" + path.Base(name)
 	at := location{e.Machine, path.Join(dir, base)}
 	_, err := e.Machine.Lstat(dir)
 	if err = cmp.Or(err, e.Machine.CheckProtected(dir)); errors.Is(err, sys.ErrUnsafePath) || errors.Is(err, fs.ErrNotExist) {

@@ -19,7 +19,8 @@ type document struct {
 }
 
 func parse(name string, data []byte) (*document, error) {
-	d, text := &document{newline: "\n"}, string(data)
+	d := &document{newline: "\n"}
+	text := string(data)
 	switch {
 	case strings.HasPrefix(text, "\xff\xfe"), strings.HasPrefix(text, "\xfe\xff"):
 		return nil, fmt.Errorf("%s is encoded in UTF-16, and is not edited", name)
@@ -53,7 +54,8 @@ func (d *document) bytes() []byte {
 }
 
 func (d *document) insert(at int, line, end string) {
-	d.lines, d.ends = slices.Insert(d.lines, at, line), slices.Insert(d.ends, at, end)
+	d.lines = slices.Insert(d.lines, at, line)
+	d.ends = slices.Insert(d.ends, at, end)
 }
 
 // without returns a copy that lacks the lines at ascending indexes.
@@ -79,7 +81,8 @@ func (d *document) replace(p Part, indexes []int, lines []string) {
 	var deleted []int
 	at := len(d.lines)
 	for n, i := range indexes {
-		if at = i + 1; n < len(lines) && lines[n] != "" {
+		at = i + 1
+		if n < len(lines) && lines[n] != "" {
 			d.lines[i] = lines[n]
 		} else {
 			deleted = append(deleted, i)
@@ -88,7 +91,8 @@ func (d *document) replace(p Part, indexes []int, lines []string) {
 	added := lines[min(len(indexes), len(lines)):]
 	if (len(indexes) == 0 || p.Moves) && len(added) > 0 && p.Place != nil {
 		var heading string
-		if at, heading = p.Place(d.lines); heading != "" {
+		at, heading = p.Place(d.lines)
+		if heading != "" {
 			added = append([]string{heading}, added...)
 		}
 	}
@@ -157,8 +161,10 @@ func (p Part) withContent(f File, content []byte) File {
 		return File{}
 	}
 	if !f.Exists {
-		if f = Regular("", cmp.Or(p.Perm, 0o644)); p.Owner != nil {
-			f.Attr.UID, f.Attr.GID = p.Owner.UID, p.Owner.GID
+		f = Regular("", cmp.Or(p.Perm, 0o644))
+		if p.Owner != nil {
+			f.Attr.UID = p.Owner.UID
+			f.Attr.GID = p.Owner.GID
 		}
 	}
 	f.Data = content

@@ -120,7 +120,8 @@ func (p Part) withRemainders(d *document, indexes []int, original []string) []in
 // putBack inserts lines after those that they followed, and reports whether all of these still exist. If not, d is invalid.
 func (d *document) putBack(lines []savedLine) bool {
 	limit := len(d.lines)
-	d.lines, d.ends = append(d.lines, make([]string, len(lines))...), append(d.ends, make([]string, len(lines))...)
+	d.lines = append(d.lines, make([]string, len(lines))...)
+	d.ends = append(d.ends, make([]string, len(lines))...)
 	for n, line := range slices.Backward(lines) { // each other line moves only once
 		at := line.position(d.lines[:limit])
 		if at < 0 {
@@ -128,7 +129,9 @@ func (d *document) putBack(lines []savedLine) bool {
 		}
 		copy(d.lines[at+n+1:], d.lines[at:limit])
 		copy(d.ends[at+n+1:], d.ends[at:limit])
-		d.lines[at+n], d.ends[at+n], limit = string(line.Text), line.End, at
+		d.lines[at+n] = string(line.Text)
+		d.ends[at+n] = line.End
+		limit = at
 	}
 	return true
 }

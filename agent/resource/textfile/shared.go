@@ -29,7 +29,8 @@ func (e *Editor) checkClosed(p Part) (open bool, _ error) {
 	if err != nil || info == nil || info.Type != 0 {
 		return false, err
 	}
-	if open, err = at.m.IsOpenForWriting(at.name); open {
+	open, err = at.m.IsOpenForWriting(at.name)
+	if open {
 		err = fmt.Errorf("another program has %s open for writing", p.Path)
 	}
 	return open, err
@@ -111,7 +112,8 @@ func (p Part) withoutRevoked(f File, s savedPart) (savedPart, error) {
 	var kept []savedLine
 	for _, line := range s.Lines {
 		if key := identity(string(line.Text)); len(forms[key]) > 0 {
-			line.Text, forms[key] = []byte(forms[key][0]), forms[key][1:]
+			line.Text = []byte(forms[key][0])
+			forms[key] = forms[key][1:]
 			kept = append(kept, line)
 		}
 	}
@@ -157,7 +159,8 @@ func (e *Editor) noteCreated(ctx context.Context, p Part, missing savedPart) err
 		return nil
 	}
 	c, err := e.getCreated(p)
-	if c.File = c.File || !missing.File.Exists; missing.Heading != "" && !slices.Contains(c.Headings, missing.Heading) {
+	c.File = c.File || !missing.File.Exists
+	if missing.Heading != "" && !slices.Contains(c.Headings, missing.Heading) {
 		c.Headings = append(c.Headings, missing.Heading)
 	}
 	if err != nil || !c.File && len(c.Headings) == 0 {

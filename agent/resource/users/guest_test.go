@@ -107,7 +107,8 @@ func TestShadowTools(t *testing.T) {
 }
 
 func locksUserWithProcess(t *testing.T, c *users.Collection, m *sys.Machine) {
-	ctx, absent := t.Context(), json.RawMessage(`{"ensure":"absent"}`)
+	ctx := t.Context()
+	absent := json.RawMessage(`{"ensure":"absent"}`)
 	if out, err := exec.Command("useradd", "--uid", "4400", "--expiredate", "30000", "busy").CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
@@ -129,7 +130,9 @@ func locksUserWithProcess(t *testing.T, c *users.Collection, m *sys.Machine) {
 	if d, err := c.Check(ctx, "busy", absent); err != nil || d.Empty() || logsIn() {
 		t.Errorf("Check = %v, %v; the user can log in: %t", d, err, logsIn())
 	}
-	_, _ = process.Process.Kill(), process.Wait() // Apply fails if it still runs
+	// Apply fails if it still runs
+	_ = process.Process.Kill()
+	_ = process.Wait()
 	if _, err := c.Apply(ctx, "busy", absent); err != nil {
 		t.Fatal(err)
 	}
@@ -147,7 +150,8 @@ func waitsForLock(t *testing.T) {
 	attempts := 0
 	m, err := sys.New(sys.Options{Before: func(op sys.Op, name string) error {
 		if op == sys.OpExec && name == "useradd" {
-			if attempts++; attempts == 4 {
+			attempts++
+			if attempts == 4 {
 				return os.Remove(lock)
 			}
 		}

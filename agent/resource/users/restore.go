@@ -40,7 +40,8 @@ func (c *Collection) Record(ctx context.Context, id string, raw json.RawMessage,
 		return resource.Original{}, fmt.Errorf("user %s: %w", id, err)
 	}
 	o, err := resource.Found(a)
-	if o.Exists = exists; !exists && (plan{Want: w}).managesHome() {
+	o.Exists = exists
+	if !exists && (plan{Want: w}).managesHome() {
 		o.Dir = cmp.Or(w.Home, "/home/"+id)
 	}
 	return o, err

@@ -95,7 +95,9 @@ func (a *applier) checkUnchanged(ctx context.Context) error {
 
 // call does a write. A dry run is no error.
 func (a *applier) call(ctx context.Context, op client.Op, body any) error {
-	if op.Body, a.tag = body, ""; a.writes != nil {
+	op.Body = body
+	a.tag = ""
+	if a.writes != nil {
 		return a.record(op, nil)
 	}
 	return a.tried(a.c.Call(ctx, op, nil))
@@ -122,7 +124,8 @@ func (a *applier) upload(ctx context.Context, o *Object, content string) error {
 
 // send does a write whose body is a file.
 func (a *applier) send(ctx context.Context, op client.Op, name string, content []byte) error {
-	if a.tag = ""; a.writes != nil {
+	a.tag = ""
+	if a.writes != nil {
 		return a.record(op, content)
 	}
 	return a.tried(a.c.Upload(ctx, op, name, content))

@@ -16,7 +16,8 @@ import (
 // is Invalid if the folder contradicts itself.
 func Check(local, server *Tree) (warnings []string, err error) {
 	warnings = local.ignoredFiles()
-	have, below := server.objectsByPath(), map[string][]string{}
+	have := server.objectsByPath()
+	below := map[string][]string{}
 	for _, o := range local.all().Objects {
 		if o.owner != nil {
 			below[collection(o.owner, o.Type)] = append(below[collection(o.owner, o.Type)], o.name)
@@ -32,7 +33,8 @@ func Check(local, server *Tree) (warnings []string, err error) {
 			if !o.Doc.Has(t.Path) || !slices.Contains(o.Type.Computed, t.Path) {
 				continue
 			}
-			listed, files := names(o.Doc.Get(t.Path)), slices.Sorted(slices.Values(below[collection(o, t)]))
+			listed := names(o.Doc.Get(t.Path))
+			files := slices.Sorted(slices.Values(below[collection(o, t)]))
 			edited := !slices.Equal(listed, names(was.Get(t.Path)))
 			text := fmt.Sprintf("%s: %q is %q, but the files beside it describe %q", o.file, t.Path, listed, files)
 			switch {
@@ -160,7 +162,8 @@ func NeedsSecrets(local, server *Tree) bool {
 func MissingSecrets(local, server *Tree) (missing []string) {
 	have := server.objectsByPath()
 	for _, o := range local.Objects {
-		ours, theirs := values(o.Doc), map[string]any{}
+		ours := values(o.Doc)
+		theirs := map[string]any{}
 		if was := have[o.home]; was != nil && was.name == o.name { // another platform of a host has new settings
 			theirs = values(was.Doc)
 		}

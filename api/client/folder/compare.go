@@ -73,7 +73,8 @@ func Compare(local, server *Tree) []Difference {
 	for _, o := range usedFirst(local.Objects) {
 		d := Difference{Action: Create, Kind: o.Type.Title, Path: o.home, local: o, server: have[o.home]}
 		if d.server != nil {
-			d.Action, d.Fields = Update, fields(o, d.server)
+			d.Action = Update
+			d.Fields = fields(o, d.server)
 		}
 		if d.server == nil || len(d.Fields) > 0 {
 			out = append(out, d)
@@ -82,7 +83,8 @@ func Compare(local, server *Tree) []Difference {
 	if server == nil {
 		return out
 	}
-	want, deleted := local.byPath(), map[*Object]bool{}
+	want := local.byPath()
+	deleted := map[*Object]bool{}
 	var last []Difference
 	for _, o := range usedFirst(server.Objects) {
 		if o.owner == nil || want[o.home] != nil {
@@ -131,7 +133,8 @@ func (o *Object) embeds(field string) bool {
 func fields(local, server *Object) []Field {
 	var out []Field
 	for _, key := range local.Doc.Keys() {
-		a, b := server.plain(key), local.plain(key)
+		a := server.plain(key)
+		b := local.plain(key)
 		if local.whole && isProcedure(local.Type) {
 			a = rewrite(key, a, withoutRanks)
 		}
@@ -143,12 +146,14 @@ func fields(local, server *Object) []Field {
 				out = append(out, newField(Field{Name: key}, a, b))
 			}
 		case local.sent(key) && (!matches(a, b) || isSetOnOneSide(key, a, b) || (local.whole || key == "waves") && !matches(b, a)):
-			shownA, shownB := local.withoutSecrets(key, a), local.withoutSecrets(key, b)
+			shownA := local.withoutSecrets(key, a)
+			shownB := local.withoutSecrets(key, b)
 			out = append(out, newField(Field{Name: key}, shownA, shownB))
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(local.Contents)) {
-		a, b := server.Contents[name], local.Contents[name]
+		a := server.Contents[name]
+		b := local.Contents[name]
 		if !isContent(name) || string(a) == string(b) {
 			continue
 		}
@@ -181,7 +186,8 @@ func newField(f Field, server, folder any) Field {
 	if okA && okB && strings.Contains(a+b, "\n") {
 		f.Diff = udiff.Unified("server", "folder", a, b)
 	} else {
-		f.Server, f.Folder = server, folder
+		f.Server = server
+		f.Folder = folder
 	}
 	return f
 }
@@ -202,10 +208,13 @@ func (o *Object) plain(key string) any {
 // itemFields compares the items of a list.
 func itemFields(list string, server *ordered.Object, o *Object) []Field {
 	var out []Field
-	local, whole := o.Doc, o.whole && list != "settings"
-	was, is := items(server, list), items(local, list)
+	local := o.Doc
+	whole := o.whole && list != "settings"
+	was := items(server, list)
+	is := items(local, list)
 	for _, name := range order(local, list) {
-		a, b := was[name], is[name]
+		a := was[name]
+		b := is[name]
 		f := Field{Name: list + "/" + name, list: list, item: name}
 		if list == "settings" {
 			b = statedSetting(b)
@@ -328,12 +337,14 @@ func matches(server, local any) bool {
 		if !ok {
 			break
 		}
-		keys, isEntry := b.Keys(), b.Has("collection")
+		keys := b.Keys()
+		isEntry := b.Has("collection")
 		if isEntry {
 			keys = slices.Concat(keys, a.Keys())
 		}
 		return !slices.ContainsFunc(keys, func(key string) bool {
-			was, is := a.Get(key), b.Get(key)
+			was := a.Get(key)
+			is := b.Get(key)
 			switch {
 			case key == "risky" && (was == true && equal(is, ordered.New()) || is == true && equal(was, ordered.New())):
 				return false

@@ -93,7 +93,8 @@ func FuzzCompare(f *testing.F) {
 	f.Add(`{"users":[{"password":"x"}],"orderedHostGroup":[1]}`, `{"users":{"password":1e99}}`)
 	f.Fuzz(func(t *testing.T, a, b string) {
 		for _, kind := range []string{"application", "environment", "orchestration"} {
-			x, y := as(t, kind, a), as(t, kind, b)
+			x := as(t, kind, a)
+			y := as(t, kind, b)
 			_ = fields(x, y)
 			_ = fields(y, x)
 			if got := fields(x, x); len(got) > 0 {

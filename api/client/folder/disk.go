@@ -113,7 +113,8 @@ func (r *reader) noteIgnored(o *Object, folder string) error {
 		}
 	}
 	for _, t := range r.layout.Children(o.Type) {
-		if known = append(known, t.Path); t.Single {
+		known = append(known, t.Path)
+		if t.Single {
 			known[len(known)-1] += ".json"
 		}
 	}
@@ -138,9 +139,11 @@ func (r *reader) named(host *Object, t model.Type) error {
 			return r.errorf(host.file, "%s", err)
 		}
 		o := newObject(t, host, name)
-		if o.Doc = ordered.New(); !r.seen[o.home] {
+		o.Doc = ordered.New()
+		if !r.seen[o.home] {
 			o.Doc.SetValueForKey(t.NameField, name)
-			r.seen[o.home], r.tree.Objects = true, append(r.tree.Objects, o)
+			r.seen[o.home] = true
+			r.tree.Objects = append(r.tree.Objects, o)
 		}
 	}
 	return nil
@@ -170,7 +173,8 @@ func (r *reader) below(owner *Object, folder string) error {
 		at := path.Join(folder, t.Path)
 		if t.Single {
 			err := r.object(owner, t, at+".json", "")
-			if v, ok := owner.Doc.ValueForKey(t.NameField); errors.Is(err, fs.ErrNotExist) {
+			v, ok := owner.Doc.ValueForKey(t.NameField)
+			if errors.Is(err, fs.ErrNotExist) {
 				r.tree.complete[collection(owner, t)] = ok && (v == nil || v == "") // the owner's document says that there is none
 				err = r.named(owner, t)
 			}
@@ -289,7 +293,8 @@ func (r *reader) list(dir string) ([]fs.DirEntry, error) {
 	if err != nil {
 		return nil, r.readError(dir, err)
 	}
-	if r.entries += len(all); r.entries > maxEntries {
+	r.entries += len(all)
+	if r.entries > maxEntries {
 		return nil, r.errorf(dir, "the folder holds more than %d files", maxEntries)
 	}
 	return all, nil
@@ -309,7 +314,8 @@ func (r *reader) file(name string, limit int64) ([]byte, error) {
 	if !info.Mode().IsRegular() {
 		return nil, r.errorf(name, "this must be a plain file, not a %s", what(info.Mode()))
 	}
-	if r.bytes += info.Size(); info.Size() > limit || r.bytes > maxBytes {
+	r.bytes += info.Size()
+	if info.Size() > limit || r.bytes > maxBytes {
 		return nil, r.errorf(name, "the file has more than %d bytes, or all together more than %d", limit, maxBytes)
 	}
 	b, err := r.root.ReadFile(name)

@@ -83,7 +83,8 @@ func (f *fetcher) show(ctx context.Context, o *Object) error {
 		o.Doc.RemoveValueForKey("access") // credentials of agents and boot media are not exported
 	}
 	f.mu.Lock()
-	if f.done++; f.how.Progress != nil {
+	f.done++
+	if f.how.Progress != nil {
 		f.how.Progress(f.done)
 	}
 	f.mu.Unlock()

@@ -30,7 +30,8 @@ func (r *siteReader) addLibrary(top *node) {
 
 // moveTo gives n and all within it the position of another node.
 func (n *node) moveTo(other *node) {
-	n.file, n.line = other.file, other.line
+	n.file = other.file
+	n.line = other.line
 	for _, item := range n.items {
 		item.moveTo(other)
 	}

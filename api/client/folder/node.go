@@ -51,7 +51,8 @@ func (n *node) get(key string) *node {
 
 func (n *node) set(key string, value *node) {
 	if n.fields == nil {
-		n.kind, n.fields = "object", map[string]*node{}
+		n.kind = "object"
+		n.fields = map[string]*node{}
 	}
 	if n.fields[key] == nil {
 		n.keys = append(n.keys, key)
@@ -91,7 +92,9 @@ func (n *node) find(text string) *node {
 // entry returns the item of a list of resources that is called COLLECTION/NAME, or nil.
 func (n *node) entry(label string) *node {
 	for _, item := range n.items {
-		if collection, name := item.fields["collection"], item.fields["name"]; collection != nil && name != nil && collection.text()+"/"+name.text() == label {
+		collection := item.fields["collection"]
+		name := item.fields["name"]
+		if collection != nil && name != nil && collection.text()+"/"+name.text() == label {
 			return item
 		}
 	}
@@ -101,7 +104,8 @@ func (n *node) entry(label string) *node {
 // locate returns the node within n that a message of the model is about: that of its leading path like files[1].mode, or else of what it
 // quotes.
 func (n *node) locate(message string) *node {
-	at, number := n, 0
+	at := n
+	number := 0
 	if _, err := fmt.Sscanf(message, "operation %d:", &number); err == nil {
 		message = fmt.Sprintf("applicationsOperations[%d]", number-1)
 	}
@@ -195,7 +199,8 @@ func decodeYAML(text []byte) (docs []*yaml.Node, err error) {
 // syntaxError returns the first line with which a text has an error. The parser names the line where the enclosing object begins.
 func syntaxError(text []byte, err error) (line int, problem string) {
 	prefix := regexp.MustCompile(`^yaml: (?:line (\d+): )?`)
-	problem, from := prefix.ReplaceAllString(err.Error(), ""), 1
+	problem = prefix.ReplaceAllString(err.Error(), "")
+	from := 1
 	if found := prefix.FindStringSubmatch(err.Error()); found != nil && found[1] != "" {
 		from, _ = strconv.Atoi(found[1]) // it has only digits
 	}
@@ -209,7 +214,8 @@ func syntaxError(text []byte, err error) (line int, problem string) {
 
 func (m *mistakes) convert(file string, y *yaml.Node, depth int) *node {
 	n := &node{file: file, line: y.Line, kind: "null"}
-	if m.nodes++; m.nodes > maxNodes || depth > maxDepth {
+	m.nodes++
+	if m.nodes > maxNodes || depth > maxDepth {
 		m.nodes = maxNodes // ends all further work
 		m.add(n, "the site is too large, or too deep: use fewer aliases")
 		return n
@@ -231,16 +237,19 @@ func (m *mistakes) convert(file string, y *yaml.Node, depth int) *node {
 		if n.scalar, err = ordered.ScalarFromYAML(y); err != nil {
 			m.add(n, "%v", err)
 		}
-		n.kind, n.blank = kindOf(n.scalar), n.scalar == nil && y.Value == ""
+		n.kind = kindOf(n.scalar)
+		n.blank = n.scalar == nil && y.Value == ""
 	}
 	return n
 }
 
 func (m *mistakes) convertFields(n *node, y *yaml.Node, depth int) {
-	n.kind, n.fields = "object", map[string]*node{}
+	n.kind = "object"
+	n.fields = map[string]*node{}
 	var merged []*node
 	for pair := range slices.Chunk(y.Content, 2) {
-		key, value := pair[0], m.convert(n.file, pair[1], depth+1)
+		key := pair[0]
+		value := m.convert(n.file, pair[1], depth+1)
 		value.line = key.Line
 		switch first := n.fields[key.Value]; {
 		case key.ShortTag() == "!!merge" && value.kind == "array":

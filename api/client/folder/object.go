@@ -33,7 +33,8 @@ type Object struct {
 
 // newObject returns an object without a document. owner is nil for the organization.
 func newObject(t model.Type, owner *Object, name string) *Object {
-	o, above := &Object{Type: t, owner: owner, name: name, Contents: map[string][]byte{}, trees: map[string]*filetree.Tree{}}, ""
+	o := &Object{Type: t, owner: owner, name: name, Contents: map[string][]byte{}, trees: map[string]*filetree.Tree{}}
+	above := ""
 	if owner != nil {
 		above = owner.home
 	}
@@ -170,7 +171,8 @@ func (t *Tree) Rename(org string) {
 			o.Doc.SetValueForKey("name", org)
 		}
 	}
-	t.Renamed, t.Organization = t.Organization != "", org
+	t.Renamed = t.Organization != ""
+	t.Organization = org
 }
 
 // Concerns reports whether the tree describes a host, or something that the host uses.

@@ -17,7 +17,8 @@ func usedFirst(objects []*Object) []*Object {
 		if o == nil || seen[o] {
 			return
 		}
-		if seen[o] = true; roles[o.name] == o {
+		seen[o] = true
+		if roles[o.name] == o {
 			text, _ := o.Doc.Get("q").(string)
 			tree, _ := selector.Parse(text) // the server reports errors
 			for _, used := range selector.ValuesOf(tree, "role") {

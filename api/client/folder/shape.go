@@ -69,7 +69,9 @@ func shapeOf(t reflect.Type, template bool) *shape {
 		s.fields = map[string]*shape{}
 		for _, f := range spec.WritableFields(t) {
 			field := shapeOf(f.Type, template)
-			if field.doc, field.enum = f.Doc, f.Values; f.Name == "batch" || f.Name == "maxHosts" {
+			field.doc = f.Doc
+			field.enum = f.Values
+			if f.Name == "batch" || f.Name == "maxHosts" {
 				field.or = &shape{kind: "integer"}
 			}
 			if t == reflect.TypeFor[model.Pair]() && f.Name == "value" {
@@ -113,7 +115,8 @@ func objectShape(t model.Type) *shape {
 		case sub.Single:
 			inner.remove(sub.NameField)
 			inner.set("name", &shape{kind: "string"})
-			inner.or, inner.doc = &shape{kind: "string"}, "The name of its "+sub.NameField+", or an object with name and settings."
+			inner.or = &shape{kind: "string"}
+			inner.doc = "The name of its " + sub.NameField + ", or an object with name and settings."
 			s.set(sub.Path, inner)
 		case sub.Owner == "host":
 			s.set(sub.Path, &shape{kind: "object", item: inner, or: &shape{kind: "array", item: &shape{kind: "string"}}, doc: "Applications of this host alone."})
@@ -234,14 +237,17 @@ func proposal(s *shape, n *node) string {
 // for its key. Error: Invalid.
 func Schema(of string) ([]byte, error) {
 	site := siteShape()
-	shapes, names := map[string]*shape{"site": site}, []string{"site"}
+	shapes := map[string]*shape{"site": site}
+	names := []string{"site"}
 	for _, key := range site.keys {
 		if site.fields[key].kind == "object" {
-			shapes[key], names = site.fields[key], append(names, key)
+			shapes[key] = site.fields[key]
+			names = append(names, key)
 		}
 	}
 	for _, t := range archive.NewLayout().Children(archive.NewLayout().Organization()) {
-		shapes[t.Name], names = objectShape(t), append(names, t.Name)
+		shapes[t.Name] = objectShape(t)
+		names = append(names, t.Name)
 	}
 	if shapes[of] == nil {
 		return nil, model.Errorf(model.Invalid, "there is no schema %.40q: %s", of, choose(of, names))
@@ -266,7 +272,8 @@ func (s *shape) schema() map[string]any {
 		for key, field := range s.fields {
 			properties[key] = field.schema()
 		}
-		out["properties"], out["additionalProperties"] = properties, false
+		out["properties"] = properties
+		out["additionalProperties"] = false
 	case s.kind == "object":
 		out["additionalProperties"] = s.item.schema()
 	case s.kind == "array":

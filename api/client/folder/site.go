@@ -48,7 +48,8 @@ func ReadSite(dir string, how SiteOptions) (*Tree, error) {
 	if err := cmp.Or(err, r.err()); err != nil {
 		return nil, err
 	}
-	if r.check(top, siteShape(), ""); r.err() != nil {
+	r.check(top, siteShape(), "")
+	if r.err() != nil {
 		return nil, r.err()
 	}
 	if err := cmp.Or(r.translate(top), r.err()); err != nil {
@@ -83,7 +84,8 @@ func (r *siteReader) assemble() (*node, error) {
 	if err != nil {
 		return nil, err
 	}
-	keys, types := siteShape().keys, r.layout.Children(r.layout.Organization())
+	keys := siteShape().keys
+	types := r.layout.Children(r.layout.Organization())
 	for _, e := range entries {
 		key, isYAML := cutYAML(e.Name())
 		at := &node{file: path.Join(r.dir, e.Name()), line: 1}
@@ -130,9 +132,12 @@ func (r *siteReader) addFolder(top *node, t model.Type) error {
 	}
 	for _, e := range entries {
 		name, isYAML := cutYAML(e.Name())
-		file, folder := path.Join(t.Path, e.Name()), ""
+		file := path.Join(t.Path, e.Name())
+		folder := ""
 		if e.IsDir() {
-			name, file, folder = e.Name(), path.Join(file, t.Name+".yaml"), file
+			name = e.Name()
+			folder = file
+			file = path.Join(file, t.Name+".yaml")
 		}
 		if e.Name()[0] == '.' || !isYAML && strings.HasPrefix(name, "README") {
 			continue

@@ -39,7 +39,9 @@ func CompareSite(local, server *Tree, created []string) SiteComparison {
 	c.forget = own.missingIn(server.all())
 	stated := *server
 	stated.Objects = slices.DeleteFunc(slices.Clone(server.Objects), isByRole)
-	described, have, kept := local.byPath(), stated.byPath(), own.kept(stated.Objects)
+	described := local.byPath()
+	have := stated.byPath()
+	kept := own.kept(stated.Objects)
 	want := &Tree{complete: server.complete}
 	for _, o := range local.Objects {
 		want.Objects = append(want.Objects, o.withEmptyFields(have[o.home]))
@@ -48,7 +50,8 @@ func CompareSite(local, server *Tree, created []string) SiteComparison {
 		if described[o.home] != nil || kept[o] == nil {
 			continue
 		}
-		if want.Objects = append(want.Objects, o.withoutContent()); own.has(o) {
+		want.Objects = append(want.Objects, o.withoutContent())
+		if own.has(o) {
 			c.Warnings = append(c.Warnings, fmt.Sprintf("%s is no longer in the site, but is not pruned: %s", o.Title(), whyKept(kept[o])))
 		}
 	}
@@ -123,7 +126,8 @@ func whyKept(cause *Object) string {
 func (o *Object) withoutContent() *Object {
 	out := newObject(o.Type, o.owner, o.name)
 	out.Doc = ordered.New()
-	if out.Doc.SetValueForKey(o.Type.NameField, o.name); o.Type.Settings {
+	out.Doc.SetValueForKey(o.Type.NameField, o.name)
+	if o.Type.Settings {
 		out.Doc.SetValueForKey("settings", []any{})
 	}
 	return out
@@ -134,9 +138,12 @@ func (o *Object) withEmptyFields(server *Object) *Object {
 	if !o.whole || server == nil {
 		return o
 	}
-	out, empty := *o, spec.EmptyFields(reflect.TypeOf(o.Type.New()).Elem())
-	if out.Doc = o.Doc.Clone(); o.Type.Files {
-		empty["files"], empty["parameters"] = []byte("[]"), []byte("[]")
+	out := *o
+	empty := spec.EmptyFields(reflect.TypeOf(o.Type.New()).Elem())
+	out.Doc = o.Doc.Clone()
+	if o.Type.Files {
+		empty["files"] = []byte("[]")
+		empty["parameters"] = []byte("[]")
 	}
 	for _, key := range server.Doc.Keys() {
 		if value, err := ordered.Decode(empty[key]); err == nil && !o.Doc.Has(key) && !isEmpty(server.Doc.Get(key)) {
@@ -209,7 +216,8 @@ func (a *applier) record(op client.Op, content []byte) (err error) {
 func (a *applier) replaceApplication(ctx context.Context) error {
 	o := a.d.local
 	op := o.op(o.Type.Route+".update", a.org)
-	op.IfMatch, op.Query = a.tag, url.Values{"parts": {"true"}}
+	op.IfMatch = a.tag
+	op.Query = url.Values{"parts": {"true"}}
 	if err := a.call(ctx, op, o.withInlineContents(o.Doc)); err != nil {
 		return err
 	}

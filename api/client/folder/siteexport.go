@@ -26,14 +26,16 @@ type tagged struct {
 // WriteSite writes an organization that Fetch has read without secrets as a site with a name. It leaves out secrets that are not sealed, and
 // enrolled hosts that have nothing of their own. Error: Conflict if the folder is not empty.
 func (t *Tree) WriteSite(dir, site string) error {
-	top, hosts := ordered.New(), ordered.New()
+	top := ordered.New()
+	hosts := ordered.New()
 	top.SetValueForKey("site", site)
 	top.SetValueForKey("organization", t.Organization)
 	docs := map[*Object]*ordered.Object{}
 	var separate []*Object
 	for _, o := range t.Objects {
 		doc := o.siteDocument()
-		switch docs[o] = doc; {
+		docs[o] = doc
+		switch {
 		case o.owner == nil:
 			for _, key := range doc.Keys() {
 				top.SetValueForKey(key, doc.Get(key))
@@ -84,7 +86,8 @@ func (o *Object) siteDocument() *ordered.Object {
 	if isProcedure(o.Type) {
 		from = rewrite("", from, groupsAsNames).(*ordered.Object)
 	}
-	doc, settings := stated(from, objectShape(o.Type)).(*ordered.Object), ordered.New()
+	doc := stated(from, objectShape(o.Type)).(*ordered.Object)
+	settings := ordered.New()
 	for _, key := range o.Type.Secrets {
 		doc.RemoveValueForKey(key)
 	}
@@ -128,7 +131,8 @@ func stated(v any, s *shape) any {
 	}
 	out := ordered.New()
 	for _, key := range s.keys {
-		value, inner := stated(from.Get(key), s.fields[key]), s.fields[key]
+		value := stated(from.Get(key), s.fields[key])
+		inner := s.fields[key]
 		meaningful := inner.kind == "" || inner.or != nil || inner.kind == "boolean" || optionalFields()[key]
 		if value != nil && (meaningful || !isEmpty(value) || from.Has("collection")) {
 			out.SetValueForKey(key, value)
@@ -142,7 +146,8 @@ func (o *Object) writeSeparately(doc *ordered.Object, file func(string, []byte) 
 	whole := *o
 	whole.whole = true
 	rest := slices.DeleteFunc(slices.Sorted(maps.Keys(o.Contents)), whole.isInline)
-	if doc = whole.withInlineContents(doc); len(rest)+len(o.trees) == 0 {
+	doc = whole.withInlineContents(doc)
+	if len(rest)+len(o.trees) == 0 {
 		return writeYAML(o.home+".yaml", doc, file)
 	}
 	if err := o.eachContent(rest, file); err != nil {
@@ -181,7 +186,9 @@ func toYAML(v any) *yaml.Node {
 			n.Content = append(n.Content, toYAML(key), toYAML(v.Get(key)))
 		}
 	case string:
-		if n.Tag, n.Value = "!!str", v; v == "<<" || strings.TrimLeft(v, " \t\n") != v { // the encoder indents such blocks wrongly
+		n.Tag = "!!str"
+		n.Value = v
+		if v == "<<" || strings.TrimLeft(v, " \t\n") != v { // the encoder indents such blocks wrongly
 			n.Style = yaml.DoubleQuotedStyle
 		}
 	case json.Number:

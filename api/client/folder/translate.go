@@ -24,7 +24,8 @@ const maxSecret = 1 << 20
 
 // translate adds the objects of a site whose shape is checked. It returns only errors of the file system.
 func (r *siteReader) translate(top *node) error {
-	r.tree.Site, r.tree.Organization = top.get("site").text(), top.get("organization").text()
+	r.tree.Site = top.get("site").text()
+	r.tree.Organization = top.get("organization").text()
 	if r.tree.Site == "" {
 		r.add(top, `"site" is missing: give the site a name, like site: shop`)
 	} else {
@@ -63,8 +64,11 @@ func (r *siteReader) addTranslated(top *node, owner *Object, t model.Type, name 
 		r.add(n, "%v", err)
 		return nil
 	}
-	o, children := newObject(t, owner, name), r.layout.Children(t)
-	o.Doc, o.source, o.whole = ordered.New(), n.at(), isProcedure(t) || slices.Contains([]string{"application", "environment", "role"}, t.Name)
+	o := newObject(t, owner, name)
+	children := r.layout.Children(t)
+	o.Doc = ordered.New()
+	o.source = n.at()
+	o.whole = isProcedure(t) || slices.Contains([]string{"application", "environment", "role"}, t.Name)
 	o.Doc.SetValueForKey(t.NameField, name)
 	for _, key := range n.keys {
 		switch value := n.get(key); {
@@ -191,11 +195,13 @@ func (r *siteReader) secret(n *node) string {
 func (r *siteReader) settings(all *node) []any {
 	list := []any{}
 	for _, key := range cmp.Or(all, &node{}).keys {
-		n, doc := all.fields[key], ordered.New()
+		n := all.fields[key]
+		doc := ordered.New()
 		valueTag := n.tag
 		switch {
 		case n.tag == tagSetting && n.kind == "object":
-			doc, valueTag = r.value(n).(*ordered.Object), cmp.Or(n.get("value"), &node{}).tag
+			doc = r.value(n).(*ordered.Object)
+			valueTag = cmp.Or(n.get("value"), &node{}).tag
 		case n.tag == tagHosts || n.tag == tagSealed:
 			doc.SetValueForKey(n.tag[1:], n.text())
 		case n.blank || n.tag == tagSetting:
@@ -203,7 +209,8 @@ func (r *siteReader) settings(all *node) []any {
 		default:
 			doc.SetValueForKey("value", r.value(n))
 		}
-		if doc.SetValueForKey("key", key); valueTag == tagFile || valueTag == tagEnv {
+		doc.SetValueForKey("key", key)
+		if valueTag == tagFile || valueTag == tagEnv {
 			schema, ok := doc.Get("schema").(*ordered.Object)
 			if !ok {
 				schema = ordered.New()
@@ -266,7 +273,8 @@ func (r *siteReader) addContents(o *Object, n *node) error {
 	}
 	for name, f := range items(o.Doc, "files") {
 		content, inline := f.Get("content").(string)
-		if f.RemoveValueForKey("content"); !inline {
+		f.RemoveValueForKey("content")
+		if !inline {
 			continue
 		}
 		if o.Contents[archive.FilesFolder+"/"+name] != nil {
@@ -306,7 +314,8 @@ func (r *siteReader) validate(top *node, o *Object, n *node) {
 
 // validate checks the document of an object of a site.
 func (o *Object) validate(how SiteOptions) error {
-	doc, text := o.Type.New(), model.ToJSON(o.withInlineContents(o.Doc))
+	doc := o.Type.New()
+	text := model.ToJSON(o.withInlineContents(o.Doc))
 	if err := json.Unmarshal(text, doc); err != nil {
 		return err
 	}
@@ -353,7 +362,8 @@ func (o *Object) withInlineContents(doc *ordered.Object) *ordered.Object {
 	if !ok {
 		return doc
 	}
-	doc, files = doc.Clone(), slices.Clone(files)
+	doc = doc.Clone()
+	files = slices.Clone(files)
 	for i, f := range files {
 		if name, _ := field(f, "name").(string); o.isInline(archive.FilesFolder + "/" + name) {
 			file := f.(*ordered.Object).Clone()

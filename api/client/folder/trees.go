@@ -49,7 +49,8 @@ func (r *reader) trees(o *Object, folder string) error {
 		for _, content := range tree.Contents {
 			r.bytes += int64(len(content))
 		}
-		if r.entries += len(tree.Entries); r.entries > maxEntries || r.bytes > maxBytes {
+		r.entries += len(tree.Entries)
+		if r.entries > maxEntries || r.bytes > maxBytes {
 			return r.errorf(at, "the folder holds more than %d files or %d bytes", maxEntries, maxBytes)
 		}
 		o.trees[names[i]] = tree
@@ -103,9 +104,12 @@ func treeFields(name string, server, local *filetree.Tree) (out []Field) {
 		pairs[e.Path] = [2]model.TreeEntry{pairs[e.Path][0], e}
 	}
 	for _, at := range slices.Sorted(maps.Keys(pairs)) {
-		a, b := pairs[at][0], pairs[at][1]
+		a := pairs[at][0]
+		b := pairs[at][1]
 		f := Field{Name: path.Join(archive.TreesFolder, name, at), list: treePart, item: name}
-		if was, is := describeEntry(a), describeEntry(b); was != is {
+		was := describeEntry(a)
+		is := describeEntry(b)
+		if was != is {
 			out = append(out, newField(f, was, is))
 		}
 		if a.Digest != "" && b.Digest != "" && a.Digest != b.Digest {

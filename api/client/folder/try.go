@@ -22,7 +22,8 @@ func Try(ctx context.Context, c *client.Client, org string, all []Difference, pr
 	for i := range all {
 		d := &all[i]
 		err := d.validate(prune)
-		if t.started = false; err == nil && !t.hasNewOwner(d) {
+		t.started = false
+		if err == nil && !t.hasNewOwner(d) {
 			err = (&applier{c: c.Trying(), org: org, how: ApplyOptions{Prune: prune}, d: d, trial: t}).apply(ctx)
 		}
 		if err != nil {
@@ -77,7 +78,8 @@ func (t *trial) judge(d *Difference, err error) error {
 	if err != nil && !errors.As(err, &plan) && !(refused && t.dependsOnEarlier(d)) {
 		return err
 	}
-	if t.started = true; t.report != nil && err != nil {
+	t.started = true
+	if t.report != nil && err != nil {
 		t.report(d, plan)
 	}
 	return nil
@@ -170,7 +172,9 @@ func (d *Difference) validate(prune bool) error {
 	if d.server != nil {
 		doc = overlay(d.server.Doc, doc)
 		for _, list := range []string{"files", "parameters"} {
-			was, is, all := items(d.server.Doc, list), items(d.local.Doc, list), []any{}
+			was := items(d.server.Doc, list)
+			is := items(d.local.Doc, list)
+			all := []any{}
 			for _, name := range order(d.local.Doc, list) {
 				all = append(all, overlay(was[name], is[name]))
 			}

@@ -107,9 +107,11 @@ func (t *Tree) Write(dir string, replace, private bool) error {
 
 // writeFolder is Write for the files, folders and trees with which each calls its arguments.
 func writeFolder(dir string, replace, private bool, each func(func(string, []byte) error, func(string) error, func(string, *filetree.Tree) error) error) error {
-	fileMode, dirMode := fs.FileMode(0o644), fs.FileMode(0o755)
+	fileMode := fs.FileMode(0o644)
+	dirMode := fs.FileMode(0o755)
 	if private {
-		fileMode, dirMode = 0o600, 0o700
+		fileMode = 0o600
+		dirMode = 0o700
 	}
 	if err := os.MkdirAll(dir, dirMode); err != nil {
 		return fmt.Errorf("create the folder: %w", err)

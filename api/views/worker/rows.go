@@ -33,7 +33,8 @@ func (o keyOrder) selectRows(rows []row, job views.Job) []row {
 	if job.Descending {
 		direction = -1
 	}
-	start, end := parseKey(job.StartKey), parseKey(job.EndKey)
+	start := parseKey(job.StartKey)
+	end := parseKey(job.EndKey)
 	rows = slices.DeleteFunc(rows, func(r row) bool {
 		return job.StartKey != "" && direction*o.compare(r.key, start) < 0 || job.EndKey != "" && direction*o.compare(r.key, end) > 0
 	})

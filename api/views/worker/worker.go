@@ -77,10 +77,12 @@ func compute(input *gob.Decoder) (result spec.ViewResult, err error) {
 	if result.Warnings, err = e.mapAll(input); err != nil {
 		return result, err
 	}
-	result.TotalRows, result.Rows = len(e.rows), []spec.ViewRow{}
+	result.TotalRows = len(e.rows)
+	result.Rows = []spec.ViewRow{}
 	order := newKeyOrder()
 	for rest := order.selectRows(e.rows, job); len(rest) > 0 && len(result.Rows) < job.Limit; {
-		next, n := rest[0].ViewRow, 1
+		next := rest[0].ViewRow
+		n := 1
 		if e.reducer != nil {
 			key := groupKey(rest[0].key, job.GroupLevel)
 			for n < len(rest) && order.compare(key, groupKey(rest[n].key, job.GroupLevel)) == 0 {
@@ -90,7 +92,8 @@ func compute(input *gob.Decoder) (result spec.ViewResult, err error) {
 				return result, fmt.Errorf("the reduce function failed: %w", err)
 			}
 		}
-		result.Rows, rest = append(result.Rows, next), rest[n:]
+		result.Rows = append(result.Rows, next)
+		rest = rest[n:]
 	}
 	return result, nil
 }
@@ -115,7 +118,8 @@ func newEngine(job views.Job) (*engine, error) {
 			reducer = compile(name+"/reduce.js", source)
 		}
 		if name == job.Query {
-			e.mapper, e.reducer = mapper, reducer
+			e.mapper = mapper
+			e.reducer = reducer
 		}
 	}
 	return e, errors.Join(err, e.vm.Set("emit", e.emit))
@@ -142,7 +146,8 @@ func (e *engine) compile(file, source string) (goja.Callable, error) {
 
 // mapAll maps all documents. As in CouchDB, one for which the function throws an error has no rows.
 func (e *engine) mapAll(input *gob.Decoder) (warnings []string, err error) {
-	failed, first := 0, ""
+	failed := 0
+	first := ""
 	for {
 		var doc views.Document
 		if err := input.Decode(&doc); errors.Is(err, io.EOF) {
@@ -158,7 +163,8 @@ func (e *engine) mapAll(input *gob.Decoder) (warnings []string, err error) {
 			return nil, fmt.Errorf("the map function nests more than %d calls", maxCallDepth)
 		case err != nil:
 			e.rows = e.rows[:before]
-			if failed++; failed == 1 {
+			failed++
+			if failed == 1 {
 				first = fmt.Sprintf("%s: %.300s", doc.ID, err)
 			}
 		}
@@ -193,7 +199,8 @@ func (e *engine) emit(key, value goja.Value) (err error) {
 	if r.Value, err = e.toJSON(value); err != nil {
 		return err
 	}
-	if e.bytes += len(r.Key) + len(r.Value); e.tooMuch() {
+	e.bytes += len(r.Key) + len(r.Value)
+	if e.tooMuch() {
 		e.vm.Interrupt(errTooMuch) // unlike an exception, it cannot be caught
 		return nil
 	}
@@ -217,7 +224,8 @@ func (e *engine) toJSON(value goja.Value) (json.RawMessage, error) {
 func (e *engine) reduce(key any, rows []row) (out spec.ViewRow, err error) {
 	var keys, values []any
 	for _, r := range rows {
-		keys, values = append(keys, []any{r.Key, r.ID}), append(values, r.Value)
+		keys = append(keys, []any{r.Key, r.ID})
+		values = append(values, r.Value)
 	}
 	text, err := json.Marshal([]any{keys, values})
 	if err != nil {

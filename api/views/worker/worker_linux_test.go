@@ -23,7 +23,9 @@ func TestMain(m *testing.M) {
 
 // query computes a view over three hosts in a real worker, and returns its rows and warnings, or its error.
 func query(t *testing.T, view model.View, job views.Job, timeout time.Duration) string {
-	job.Views, job.Query, job.Limit = map[string]model.View{"d/views/v": view}, "d/views/v", 100
+	job.Views = map[string]model.View{"d/views/v": view}
+	job.Query = "d/views/v"
+	job.Limit = 100
 	var docs []views.Document
 	for i, facts := range []string{`{"os":"debian","cpus":10}`, `{"os":"Rocky","cpus":4}`, `{"os":"debian","cpus":2}`} {
 		docs = append(docs, views.Document{ID: fmt.Sprint("h", i), Fields: map[string][]byte{"facts": []byte(facts)}})

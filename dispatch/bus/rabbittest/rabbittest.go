@@ -92,7 +92,8 @@ func StartAt(t testing.TB, o Options) *Broker {
 	if o.Host == "" {
 		o.Host = "127.0.0.1"
 	}
-	dist, epmd := p[1], p[2]
+	dist := p[1]
+	epmd := p[2]
 	b := &Broker{
 		URL:      fmt.Sprintf("amqp://orchestrator:%s@%s:%d", password, o.Host, o.Port),
 		AgentURL: fmt.Sprintf("amqp://%s:%d", o.Host, o.Port),
@@ -155,7 +156,8 @@ func (b *Broker) run(t testing.TB, dir string, epmd int) {
 	t.Helper()
 	var out bytes.Buffer
 	cmd := b.command("rabbitmq-server")
-	cmd.Stdout, cmd.Stderr = &out, &out
+	cmd.Stdout = &out
+	cmd.Stderr = &out
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.WaitDelay = 5 * time.Second // epmd keeps the output open
 	if err := cmd.Start(); err != nil {
@@ -221,7 +223,8 @@ func (b *Broker) Shell(t testing.TB, script string) {
 	if p := b.options.Prefix; len(p) > 0 {
 		cmd = exec.Command(p[0], append(append([]string{}, p[1:]...), cmd.Args...)...)
 	}
-	cmd.Env, cmd.Stdin = b.env, strings.NewReader(strings.Repeat(password+"\n", 2))
+	cmd.Env = b.env
+	cmd.Stdin = strings.NewReader(strings.Repeat(password+"\n", 2))
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s\n%s", err, out, script)
 	}

@@ -128,10 +128,12 @@ func (r *Recorder) startAndStop(ctx context.Context, ws *state.WatchSet, wg *syn
 	var waiting, idle []*recording
 	for id, rec := range r.recordings {
 		i, ok := state.Get[model.InstanceRow](view, rec.instance.HostID)
-		deleted, expired := !ok || i.ID != id, time.Since(rec.needed) > linger
+		deleted := !ok || i.ID != id
+		expired := time.Since(rec.needed) > linger
 		if rec.stop != nil && (deleted || expired) {
 			rec.stop()
-			rec.stop, rec.err = nil, nil
+			rec.stop = nil
+			rec.err = nil
 		}
 		switch {
 		case deleted:
@@ -155,7 +157,8 @@ func (r *Recorder) startAndStop(ctx context.Context, ws *state.WatchSet, wg *syn
 		case n < maxUnasked || time.Since(rec.read) < linger:
 			running[rec.instance.OrgID]++
 			ctx, cancel := context.WithCancel(ctx)
-			rec.stop, rec.err = cancel, nil
+			rec.stop = cancel
+			rec.err = nil
 			wg.Go(func() { r.record(ctx, rec) })
 		}
 	}
@@ -197,14 +200,16 @@ func (r *Recorder) Read(hostID, after string) (text, cursor string, err error) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if rec.read = time.Now(); rec.stop == nil {
+	rec.read = time.Now()
+	if rec.stop == nil {
 		select {
 		case r.asked <- struct{}{}:
 		default:
 		}
 	}
 	if failed && w.Console != rec.failure {
-		if rec.failure = w.Console; !bytes.Contains(rec.text, []byte(w.Console)) {
+		rec.failure = w.Console
+		if !bytes.Contains(rec.text, []byte(w.Console)) {
 			when := "provisioning failed"
 			if !w.Failed {
 				when = "the installer asked"
@@ -215,7 +220,8 @@ func (r *Recorder) Read(hostID, after string) (text, cursor string, err error) {
 	if len(rec.text) == 0 && rec.err != nil && !working && i.State == model.InstanceRunning {
 		return "", "", model.Errorf(model.Conflict, "the console of the machine cannot be read: %v", rec.err)
 	}
-	end, unread := rec.dropped+len(rec.text), rec.text
+	end := rec.dropped + len(rec.text)
+	unread := rec.text
 	id, number, _ := strings.Cut(after, "-")
 	if at, err := strconv.Atoi(number); err == nil && id == rec.id && at >= 0 && at <= end {
 		unread = last(rec.text, end-at)

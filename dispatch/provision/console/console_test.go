@@ -121,7 +121,8 @@ func TestOutputAppearsWithinASecondWithSplitSecretsMasked(t *testing.T) {
 			{"again\n", "again\n"},
 		} {
 			r.prints <- c[0]
-			if got, cursor = r.read(cursor); got != c[1] {
+			got, cursor = r.read(cursor)
+			if got != c[1] {
 				t.Errorf("after %q: %q, expected %q", c[0], got, c[1])
 			}
 		}

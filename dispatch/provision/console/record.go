@@ -46,7 +46,8 @@ func (c chunks) Write(p []byte) (int, error) {
 
 // record keeps the output of a machine until ctx ends.
 func (r *Recorder) record(ctx context.Context, rec *recording) {
-	output, closed := make(chunks), make(chan struct{})
+	output := make(chunks)
+	closed := make(chan struct{})
 	go func() {
 		defer close(closed)
 		r.keepOpen(ctx, rec, output)
@@ -66,7 +67,8 @@ func (r *Recorder) record(ctx context.Context, rec *recording) {
 		case <-closed:
 			return
 		case chunk := <-input:
-			pending, received = append(pending, chunk...), time.Now()
+			pending = append(pending, chunk...)
+			received = time.Now()
 		case <-flush:
 			flush = nil
 			if n := complete(pending, time.Since(received)); n > 0 {
@@ -107,7 +109,8 @@ func (r *Recorder) keepOpen(ctx context.Context, rec *recording, output chunks) 
 		r.mu.Lock()
 		hasReader := time.Since(rec.read) < wordPause
 		r.mu.Unlock()
-		if attempt++; attempt > eagerAttempts && attempt%lazyFactor != 0 && !hasReader {
+		attempt++
+		if attempt > eagerAttempts && attempt%lazyFactor != 0 && !hasReader {
 			continue
 		}
 		r.setError(rec, nil)

@@ -126,7 +126,8 @@ func (c *Conn) end(cause error) {
 		}
 		_ = raw.Close()
 		close(c.done)
-		_, _ = c.received.Close(), c.toSend.Close()
+		_ = c.received.Close()
+		_ = c.toSend.Close()
 	})
 }
 
@@ -137,7 +138,8 @@ func (c *Conn) receive() error {
 		if err := c.fill(buf[:headerSize]); err != nil {
 			return err
 		}
-		kind, size := buf[0], int(binary.BigEndian.Uint16(buf[1:]))
+		kind := buf[0]
+		size := int(binary.BigEndian.Uint16(buf[1:]))
 		switch {
 		case kind == kindData && size <= maxData:
 			if err := c.fill(buf[:size]); err != nil {
@@ -164,7 +166,8 @@ func (c *Conn) fill(p []byte) error {
 	for len(p) > 0 {
 		c.silence.Store(0)
 		n, err := c.raw.Read(p)
-		if p = p[n:]; len(p) > 0 && errors.Is(err, io.EOF) {
+		p = p[n:]
+		if len(p) > 0 && errors.Is(err, io.EOF) {
 			return io.ErrUnexpectedEOF
 		} else if len(p) > 0 && err != nil {
 			return err
@@ -199,7 +202,8 @@ func (c *Conn) send() {
 	for kind, closed := byte(kindEOF), c.closed; frame(kind, 0); {
 		select {
 		case <-closed:
-			kind, closed = kindClose, nil
+			kind = kindClose
+			closed = nil
 		case <-time.After(pingEvery):
 			kind = kindData
 		case <-c.done:
@@ -219,7 +223,8 @@ func (c *Conn) watch() {
 		case <-c.done:
 			return
 		case <-closed:
-			closed, giveUp = nil, time.After(linger)
+			closed = nil
+			giveUp = time.After(linger)
 		case <-giveUp:
 			c.end(errors.New("the peer did not read the last data"))
 		case <-ticker.C:

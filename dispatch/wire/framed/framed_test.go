@@ -130,7 +130,8 @@ func TestCloseEndsAlthoughThePeerReadsNothing(t *testing.T) {
 func TestSilentPeerIsNoticedWithinFiveSeconds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		raw, _ := net.Pipe()
-		c, began := framed.New(raw), time.Now()
+		c := framed.New(raw)
+		began := time.Now()
 		_, err := c.Write(make([]byte, 1<<20))
 		if !errors.Is(err, framed.ErrLost) || time.Since(began) > 5*time.Second {
 			t.Errorf("after %s: %v", time.Since(began), err)

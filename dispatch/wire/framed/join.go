@@ -14,7 +14,8 @@ func Join(a, b net.Conn) {
 	wg.Go(func() { relay(a, b) })
 	wg.Go(func() { relay(b, a) })
 	wg.Wait()
-	_, _ = a.Close(), b.Close()
+	_ = a.Close()
+	_ = b.Close()
 }
 
 // relay copies one direction.

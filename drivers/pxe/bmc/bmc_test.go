@@ -118,7 +118,8 @@ func TestSilentBMCGivesTemporaryErrorAtTheDeadline(t *testing.T) {
 		began := time.Now()
 		_, err := open(t, ipmiSettings(address.String()), KeyType, kind).IsOn(ctx)
 		cancel()
-		if wantFinding(t, err, KeyAddress, false, "does not respond"); time.Since(began) > 4*resendAfter {
+		wantFinding(t, err, KeyAddress, false, "does not respond")
+		if time.Since(began) > 4*resendAfter {
 			t.Errorf("%s ignores the deadline", kind)
 		}
 	}
@@ -126,7 +127,8 @@ func TestSilentBMCGivesTemporaryErrorAtTheDeadline(t *testing.T) {
 
 func TestPowerAndBootDeviceWithFakeRedfish(t *testing.T) {
 	t.Parallel()
-	f, ctx := bmctest.NewFakeRedfish(t), t.Context()
+	f := bmctest.NewFakeRedfish(t)
+	ctx := t.Context()
 	b := open(t, f.Settings())
 	must(t, b.SetBoot(ctx, Network, "uefi"))
 	for _, a := range []drivers.Action{drivers.Off, drivers.Reboot, drivers.Start, drivers.Reboot, drivers.Stop, drivers.Stop} {

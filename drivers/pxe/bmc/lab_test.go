@@ -40,7 +40,8 @@ func start(t *testing.T, program string, args ...string) {
 	cmd.Stderr = &log
 	must(t, cmd.Start())
 	t.Cleanup(func() {
-		if _ = cmd.Wait(); t.Failed() {
+		_ = cmd.Wait()
+		if t.Failed() {
 			t.Log(&log)
 		}
 	})
@@ -51,7 +52,8 @@ func startPyghmi(t *testing.T) (address string, commands func() string) {
 	if exec.Command(python, "-c", "import pyghmi").Run() != nil {
 		t.Skip("needs python3-pyghmi")
 	}
-	port, log := freePort(t), filepath.Join(t.TempDir(), "log")
+	port := freePort(t)
+	log := filepath.Join(t.TempDir(), "log")
 	start(t, python, "testdata/bmc.py", port, log)
 	address = "127.0.0.1:" + port
 	poll.Until(t, "the BMC responds", func() bool { return query(t, open(t, ipmiSettings(address))) == nil })
@@ -64,7 +66,8 @@ func startPyghmi(t *testing.T) (address string, commands func() string) {
 func TestPowerAndBootDeviceByIPMI(t *testing.T) {
 	t.Parallel()
 	address, commands := startPyghmi(t)
-	b, ctx := open(t, ipmiSettings(address)), t.Context()
+	b := open(t, ipmiSettings(address))
+	ctx := t.Context()
 	must(t, b.SetBoot(ctx, Network, "bios"))
 	must(t, b.SetBoot(ctx, Network, "uefi"))
 	must(t, b.SetBoot(ctx, Disk, "uefi"))
@@ -105,7 +108,8 @@ func dropResponse(t *testing.T, address string, n int) string {
 			if p[5]&0x80 != 0 {
 				_, _ = front.WriteTo(datagram(0x80, "short"), from)
 			}
-			if n--; n != 0 {
+			n--
+			if n != 0 {
 				_, _ = front.WriteTo(p[:size], from)
 			}
 		}
@@ -136,7 +140,10 @@ func TestPowerAndBootDeviceWithSushyTools(t *testing.T) {
 		t.Log("to run this test, set MUSTER_SUSHY to sushy-emulator of OpenStack's sushy-tools")
 		return
 	}
-	donor, dir, port := bmctest.NewFakeRedfish(t), t.TempDir(), freePort(t) // for its certificate
+	// For its certificate.
+	donor := bmctest.NewFakeRedfish(t)
+	dir := t.TempDir()
+	port := freePort(t)
 	key, err := x509.MarshalPKCS8PrivateKey(donor.TLS.Certificates[0].PrivateKey)
 	must(t, err)
 	hash, err := bcrypt.GenerateFromPassword([]byte(bmctest.Password), bcrypt.MinCost)
@@ -150,7 +157,8 @@ func TestPowerAndBootDeviceWithSushyTools(t *testing.T) {
 		must(t, os.WriteFile(filepath.Join(dir, name), content, 0o600))
 	}
 	start(t, program, "--fake", "--config", dir+"/config", "-i", "127.0.0.1", "-p", port, "--ssl-certificate", dir+"/cert", "--ssl-key", dir+"/key")
-	b, ctx := open(t, donor.Settings(), KeyAddress, "127.0.0.1:"+port), t.Context()
+	b := open(t, donor.Settings(), KeyAddress, "127.0.0.1:"+port)
+	ctx := t.Context()
 	poll.Until(t, "the emulator responds", func() bool { return query(t, b) == nil })
 	wantFinding(t, query(t, open(t, donor.Settings(), KeyAddress, "127.0.0.1:"+port, KeyPassword, "old-s3cret")), KeyPassword, true, "")
 	for device, want := range map[Device][2]string{Network: {"uefi", "Pxe UEFI"}, Disk: {"bios", "Hdd Legacy"}} {

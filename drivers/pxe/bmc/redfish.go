@@ -44,7 +44,8 @@ func newRedfish(c drivers.Call, login credentials) (*redfish, error) {
 	}
 	u, err := url.Parse(address)
 	if err == nil {
-		p.host, p.path = u.Host, strings.TrimSuffix(u.Path, "/")
+		p.host = u.Host
+		p.path = strings.TrimSuffix(u.Path, "/")
 	}
 	if p.path == "/redfish/v1" || p.path == systemsPath {
 		p.path = ""
@@ -67,12 +68,14 @@ func trust(host, setting string) (*tls.Config, error) {
 			return nil, drivers.Invalid(KeyCertificate, "a fingerprint has 64 hexadecimal digits")
 		}
 	} else if setting != "" {
-		if options.Roots = x509.NewCertPool(); !options.Roots.AppendCertsFromPEM([]byte(setting)) {
+		options.Roots = x509.NewCertPool()
+		if !options.Roots.AppendCertsFromPEM([]byte(setting)) {
 			return nil, drivers.Invalid(KeyCertificate, "give sha256:FINGERPRINT, or certificates as PEM")
 		}
 	}
 	verify := func(state tls.ConnectionState) error {
-		leaf, options := state.PeerCertificates[0], options
+		leaf := state.PeerCertificates[0]
+		options := options
 		sum := sha256.Sum256(leaf.Raw)
 		if bytes.Equal(pinned, sum[:]) || containsCertificate(setting, leaf) {
 			return nil
@@ -288,7 +291,8 @@ func (s *redfishSession) setBoot(ctx context.Context, d Device, firmware string)
 func (s *redfishSession) patchBoot(ctx context.Context, boot map[string]string) (err error) {
 	strong := strings.TrimPrefix(s.system.ETag, "W/")
 	for _, s.system.ETag = range slices.Compact([]string{s.system.ETag, strong, strings.Trim(strong, `"`), "*"}) {
-		if _, err = s.send(ctx, http.MethodPatch, s.path, map[string]any{"Boot": boot}, nil); s.status != http.StatusPreconditionFailed {
+		_, err = s.send(ctx, http.MethodPatch, s.path, map[string]any{"Boot": boot}, nil)
+		if s.status != http.StatusPreconditionFailed {
 			break
 		}
 	}

@@ -103,9 +103,11 @@ func (b *builder) addZip(archive []byte) error {
 	}
 	for _, f := range r.File {
 		const unix, macOS = 3, 19
-		name, mode := f.Name, f.Mode()
+		name := f.Name
+		mode := f.Mode()
 		if system := f.CreatorVersion >> 8; system != unix && system != macOS || mode.Perm() == 0 { // it has no modes
-			name, mode = strings.ReplaceAll(name, `\`, "/"), mode.Type()|0o644
+			name = strings.ReplaceAll(name, `\`, "/")
+			mode = mode.Type() | 0o644
 			if mode.IsDir() || strings.HasSuffix(name, "/") {
 				mode = fs.ModeDir | 0o755
 			}
@@ -126,7 +128,8 @@ func (t *Tree) Pack() ([]byte, error) {
 		content := t.Contents[e.Digest]
 		h := &tar.Header{Name: e.Path, Typeflag: tar.TypeReg, Mode: int64(e.Mode), Size: int64(len(content))}
 		if e.IsDir() {
-			h.Name, h.Typeflag = e.Path+"/", tar.TypeDir
+			h.Name = e.Path + "/"
+			h.Typeflag = tar.TypeDir
 		}
 		err := w.WriteHeader(h)
 		if err == nil {

@@ -75,7 +75,8 @@ func (b *builder) add(name string, mode fs.FileMode, open func() (io.ReadCloser,
 		if err != nil {
 			return err
 		}
-		e.Mode, e.Digest = mode&0o755|0o400, digest
+		e.Mode = mode&0o755 | 0o400
+		e.Digest = digest
 	}
 	return b.put(e)
 }
@@ -85,7 +86,8 @@ func (b *builder) put(e model.TreeEntry) error {
 	if old, ok := b.entries[e.Path]; ok && old.IsDir() != e.IsDir() {
 		return model.Errorf(model.Invalid, "%q is both a file and a directory: keep one", e.Path)
 	}
-	if b.entries[e.Path] = e; len(b.entries) > model.MaxFiles {
+	b.entries[e.Path] = e
+	if len(b.entries) > model.MaxFiles {
 		return errTooMany()
 	}
 	dir := path.Dir(e.Path)
@@ -107,7 +109,8 @@ func (b *builder) read(name string, open func() (io.ReadCloser, error)) (string,
 	}
 	defer func() { _ = r.Close() }()
 	content, err := io.ReadAll(io.LimitReader(r, maxFile+1))
-	switch b.size += len(content); {
+	b.size += len(content)
+	switch {
 	case err != nil:
 		return "", unreadable(name, err)
 	case len(content) > maxFile:

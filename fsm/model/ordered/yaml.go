@@ -69,7 +69,8 @@ func jsonNumber() *regexp.Regexp {
 }
 
 func fromYAML(n *yaml.Node, left *int, depth int) (any, error) {
-	if *left--; *left < 0 || depth > 100 {
+	*left--
+	if *left < 0 || depth > 100 {
 		return nil, fmt.Errorf("line %d: the document is too large, or too deep", n.Line)
 	}
 	if UnknownTag(n) != "" {
@@ -112,7 +113,8 @@ func objectFromYAML(n *yaml.Node, left *int, depth int) (any, error) {
 	o := New()
 	var merged []*yaml.Node
 	for i := 0; i+1 < len(n.Content); i += 2 {
-		key, value := n.Content[i], n.Content[i+1]
+		key := n.Content[i]
+		value := n.Content[i+1]
 		if key.ShortTag() == "!!merge" {
 			if value.Kind == yaml.SequenceNode {
 				merged = append(merged, value.Content...)
@@ -183,7 +185,8 @@ func ScalarFromYAML(n *yaml.Node) (any, error) {
 func NumberToYAML(number json.Number) *yaml.Node {
 	n := &yaml.Node{Kind: yaml.ScalarNode, Value: number.String()}
 	if !plainNumber().MatchString(n.Value) {
-		n.Tag, n.Style = "!!float", yaml.TaggedStyle
+		n.Tag = "!!float"
+		n.Style = yaml.TaggedStyle
 	}
 	return n
 }

@@ -32,7 +32,8 @@ func newWorld(t *testing.T) *world {
 		if err != nil {
 			return err
 		}
-		w.org, w.env = o.ID, e.ID
+		w.org = o.ID
+		w.env = e.ID
 		return nil
 	})
 	return w

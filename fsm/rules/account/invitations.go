@@ -31,7 +31,8 @@ func InvitationDoc(r state.Reader, i *model.InvitationRow) model.Invitation {
 	envID := i.Owner.ID
 	if i.Owner.Level == model.LevelHost {
 		if h, err := lookup.ByID[model.HostRow](r, i.Owner.OrgID, i.Owner.ID); err == nil {
-			doc.Host, envID = h.Name, h.EnvID()
+			doc.Host = h.Name
+			envID = h.EnvID()
 		}
 	}
 	if i.Owner.Level != model.LevelOrganization {
@@ -40,7 +41,9 @@ func InvitationDoc(r state.Reader, i *model.InvitationRow) model.Invitation {
 		}
 	}
 	if u, ok := accepter(r, i); ok {
-		doc.Accepted, doc.Fullname, doc.Email = true, u.Fullname, u.Email
+		doc.Accepted = true
+		doc.Fullname = u.Fullname
+		doc.Email = u.Email
 	}
 	return doc
 }

@@ -56,7 +56,8 @@ func (w *world) memberships(id string) int { return len(account.Memberships(w.db
 // A user joins all groups at once, so that "no access" takes effect together with the rights.
 func TestUserJoinsGroupsOnlyAfterAccepting(t *testing.T) {
 	w := newWorld(t)
-	org, env := w.owner(model.LevelOrganization, w.org), w.owner(model.LevelEnvironment, w.env)
+	org := w.owner(model.LevelOrganization, w.org)
+	env := w.owner(model.LevelEnvironment, w.env)
 	eve := w.user("eve")
 	known := w.group(org, "users", `[{"username":"eve"},{"username":"eve"}]`)
 	w.group(env, "no access", `[{"username":"eve"}]`)
@@ -140,8 +141,10 @@ func (w *world) member() string {
 // An administrator of the site adds existing users, but does not accept invitations by sending a list again.
 func TestSiteAdministratorAddsUsersAtOnce(t *testing.T) {
 	w := newWorld(t)
-	org, env := w.owner(model.LevelOrganization, w.org), w.owner(model.LevelEnvironment, w.env)
-	eve, fay := w.user("eve"), w.user("fay")
+	org := w.owner(model.LevelOrganization, w.org)
+	env := w.owner(model.LevelEnvironment, w.env)
+	eve := w.user("eve")
+	fay := w.user("fay")
 	w.group(org, "users", `[{"username":"eve"},{"username":"fay"}]`)
 	w.groupAs(org, "users", `[{"username":"eve"},{"username":"fay"}]`, true)
 	if w.memberships(eve)+w.memberships(fay) != 0 {

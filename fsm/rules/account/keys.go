@@ -81,7 +81,8 @@ func newKeySecret(tx *state.Tx, k *model.ApplicationKeyRow) (model.ApplicationKe
 	if k.Method == model.KeyToken {
 		k.TokenHash = model.HashSecret(secret)
 	} else {
-		k.AccessKey, k.SecretHash = model.NewSecret(), model.HashSecret(secret)
+		k.AccessKey = model.NewSecret()
+		k.SecretHash = model.HashSecret(secret)
 	}
 	if err := state.Put(tx, k); err != nil {
 		return model.ApplicationKey{}, err
@@ -120,7 +121,8 @@ func UpdateApplicationKey(tx *state.Tx, orgID, name string, patch []byte) (model
 			return none, err
 		}
 	}
-	k.Name, k.Description = doc.Name, doc.Description
+	k.Name = doc.Name
+	k.Description = doc.Description
 	k.Version++
 	return keyDoc(tx, k), state.Put(tx, k)
 }

@@ -48,7 +48,8 @@ func Register(tx *state.Tx, doc model.User, passwordHash, network string) (token
 		return "", err
 	}
 	waiting := state.List[model.RegistrationRow](tx, model.AllRegistrations)
-	left, same := len(waiting), 0
+	left := len(waiting)
+	same := 0
 	for _, w := range waiting {
 		if !tx.Now().Before(w.Expires) {
 			state.Delete[model.RegistrationRow](tx, w.ID)

@@ -14,7 +14,8 @@ func (w *world) session(userID string, life time.Duration) (id string, key model
 	w.do(func(tx *state.Tx) error {
 		s, k, err := account.CreateSession(tx, userID, model.SessionClient, "test", "192.0.2.1", life)
 		if err == nil {
-			id, key = s.ID, k
+			id = s.ID
+			key = k
 		}
 		return err
 	})
@@ -31,7 +32,8 @@ func (w *world) clock() *time.Time {
 func TestSessionsEnd(t *testing.T) {
 	w := newWorld(t)
 	now := w.clock()
-	anna, ben := w.user("anna"), w.user("ben")
+	anna := w.user("anna")
+	ben := w.user("ben")
 	open := func(id string) bool {
 		w.t.Helper()
 		w.do(func(tx *state.Tx) error { return state.Put(tx, &model.LastUseRow{ID: "tick", Time: tx.Now()}) }) // the state's time goes on
@@ -147,7 +149,8 @@ func TestRegistration(t *testing.T) {
 	confirm := func(token string) func(tx *state.Tx) error {
 		return func(tx *state.Tx) error { _, err := account.ConfirmRegistration(tx, token); return err }
 	}
-	first, second := register("anna"), register("anna")
+	first := register("anna")
+	second := register("anna")
 	if _, err := account.UserByName(w.db.Local(), "anna"); model.CodeOf(err) != model.NotFound {
 		t.Fatalf("an unconfirmed account is a user: %v", err)
 	}
@@ -226,7 +229,8 @@ func TestLastUse(t *testing.T) {
 // TestIdentity: a subject of a provider is one user, and stays it.
 func TestIdentity(t *testing.T) {
 	w := newWorld(t)
-	anna, ben := w.user("anna"), w.user("ben")
+	anna := w.user("anna")
+	ben := w.user("ben")
 	for range 2 {
 		w.do(func(tx *state.Tx) error { _, err := account.LinkIdentity(tx, anna, "https://op", "7"); return err })
 	}

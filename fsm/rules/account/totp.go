@@ -44,7 +44,8 @@ func ConfirmTOTP(tx *state.Tx, userID, code string, step CodeStep) error {
 	if !ok {
 		return model.Errorf(model.Invalid, "code: it is not the present one: check the clock of the device that makes the codes")
 	}
-	t.Confirmed, t.LastStep = true, at
+	t.Confirmed = true
+	t.LastStep = at
 	return state.Put(tx, t)
 }
 

@@ -59,7 +59,9 @@ func UpdateUser(tx *state.Tx, userID string, patch []byte) (*model.UserRow, erro
 			return nil, err
 		}
 	}
-	u.Fullname, u.Email, u.Admin = doc.Fullname, doc.Email, doc.Admin
+	u.Fullname = doc.Fullname
+	u.Email = doc.Email
+	u.Admin = doc.Admin
 	u.Version++
 	return u, state.Put(tx, u)
 }
@@ -141,7 +143,8 @@ func Memberships(r state.Reader, userID string) []Membership {
 // MembershipsIn lists the groups that a user is in, at all levels of one organization. It reads the groups of the user or those of the
 // organization, whichever are fewer.
 func MembershipsIn(r state.Reader, userID, orgID string) (out []Membership) {
-	view, rng := state.Committed(r).Watched(nil), model.GroupsOfUser(userID)
+	view := state.Committed(r).Watched(nil)
+	rng := model.GroupsOfUser(userID)
 	for n := fewGroups; state.Exceeds[model.GroupRow](view, rng, n); n *= 4 {
 		if !state.Exceeds[model.GroupRow](view, model.GroupsOfOrganization(orgID), n) {
 			rng = model.GroupsOfOrganization(orgID)
@@ -273,7 +276,8 @@ func members(tx *state.Tx, o model.Owner, group string, list []model.User, anyUs
 		case ok && isMember(tx, o.OrgID, u.ID):
 			ids = append(ids, u.ID)
 		case ok && anyUser && !waiting[u.Username]: // a list that is sent again accepts no invitation
-			ids, joined = append(ids, u.ID), append(joined, u)
+			ids = append(ids, u.ID)
+			joined = append(joined, u)
 		default:
 			invited = append(invited, member.Username)
 		}

@@ -161,7 +161,8 @@ func TestInventedDriftIsBounded(t *testing.T) {
 	if err != nil || len(list) != few.Errors {
 		t.Fatalf("%d errors, %v", len(list), err)
 	}
-	size, omitted := 0, 0
+	size := 0
+	omitted := 0
 	for _, row := range state.List[model.ComplianceRow](w.DB.Local(), model.ComplianceOf(h)) {
 		size += len(row.Expected) + len(row.Observed)
 		if strings.Contains(string(row.Observed), "omitted") {
@@ -251,23 +252,27 @@ func TestComplianceAfterARestore(t *testing.T) {
 	}
 	t.Run("ended since", func(t *testing.T) {
 		r, errors := restored(t)
-		if stand(r, 9); errors() != 0 {
+		stand(r, 9)
+		if errors() != 0 {
 			t.Error("an error that the agent no longer reports is still there")
 		}
-		if r.Alert("a1", 10, at.Add(time.Second), false, `{"mode":"1"}`); errors() != 1 {
+		r.Alert("a1", 10, at.Add(time.Second), false, `{"mode":"1"}`)
+		if errors() != 1 {
 			t.Error("an error that the agent reports again is missing")
 		}
 	})
 	t.Run("reported again before the sync state", func(t *testing.T) {
 		r, errors := restored(t)
 		r.Alert("a1", 10, at.Add(time.Second), false, `{"mode":"1"}`)
-		if stand(r, 9); errors() != 1 {
+		stand(r, 9)
+		if errors() != 1 {
 			t.Error("the reported error is missing")
 		}
 	})
 	t.Run("an agent that reports nothing again", func(t *testing.T) {
 		r, errors := restored(t)
-		if stand(r, 0); errors() != 1 {
+		stand(r, 0)
+		if errors() != 1 {
 			t.Error("the error is missing, and no agent will report it again")
 		}
 	})

@@ -102,12 +102,14 @@ func openQuestion(r state.Reader, c *model.ComplianceRow) *model.QuestionRow {
 func moveAnswers(tx *state.Tx, c *model.ComplianceRow) error {
 	if w := waiverOf(tx, c); w != nil && (w.AppID != c.AppID || w.Name != c.Name) {
 		moved := *w
-		moved.AppID, moved.Name = c.AppID, c.Name
+		moved.AppID = c.AppID
+		moved.Name = c.Name
 		return state.Put(tx, &moved)
 	}
 	if q := openQuestion(tx, c); q != nil && (q.AppID != c.AppID || q.Name != c.Name) {
 		moved := *q
-		moved.AppID, moved.Name = c.AppID, c.Name
+		moved.AppID = c.AppID
+		moved.Name = c.Name
 		return state.Put(tx, &moved)
 	}
 	return nil
@@ -170,7 +172,9 @@ func RecordAnswer(tx *state.Tx, c *model.ComplianceRow, answer string) error {
 
 // CloseQuestion records and reports the answer of the transaction's actor.
 func CloseQuestion(tx *state.Tx, q model.QuestionRow, answer string) error {
-	q.Answer, q.Closed, q.Due = answer, tx.Now().UTC(), tx.Now().Add(closedQuestionAge)
+	q.Answer = answer
+	q.Closed = tx.Now().UTC()
+	q.Due = tx.Now().Add(closedQuestionAge)
 	if answer != model.AnswerNone {
 		q.AnsweredBy = tx.Actor()
 	}

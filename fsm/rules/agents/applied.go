@@ -25,7 +25,8 @@ func editApplied(tx *state.Tx, hostID string, edit func(a *model.AppliedRow) err
 		old = &model.AppliedRow{OrgID: i.OrgID, HostID: hostID}
 	}
 	a := *old
-	a.Catalogs, a.Withdrawn = slices.Clone(a.Catalogs), slices.Clone(a.Withdrawn)
+	a.Catalogs = slices.Clone(a.Catalogs)
+	a.Withdrawn = slices.Clone(a.Withdrawn)
 	if err := edit(&a); err != nil || reflect.DeepEqual(&a, old) {
 		return err
 	}
@@ -70,10 +71,12 @@ func recordApplied(tx *state.Tx, c *model.Change, late bool) error {
 
 // addCatalog adds the tasks of a catalog that reached the machine to a record.
 func addCatalog(tx *state.Tx, a *model.AppliedRow, catalog model.Catalog, tasks []model.Task) error {
-	resources, succeeded := false, true
+	resources := false
+	succeeded := true
 	for i := range tasks {
 		t := &tasks[i]
-		resources, succeeded = resources || t.Monitor != nil, succeeded && t.Status == model.TaskOK
+		resources = resources || t.Monitor != nil
+		succeeded = succeeded && t.Status == model.TaskOK
 	}
 	if resources && succeeded {
 		a.Catalogs = append(slices.DeleteFunc(a.Catalogs, func(c model.Catalog) bool { return c == catalog }), catalog)
@@ -81,7 +84,8 @@ func addCatalog(tx *state.Tx, a *model.AppliedRow, catalog model.Catalog, tasks 
 	}
 	var reached []model.Task
 	for _, t := range tasks {
-		switch t.Restart = nil; {
+		t.Restart = nil
+		switch {
 		case t.Monitor == nil:
 		case t.Status == model.TaskOK:
 			reached = append(reached, t)
@@ -149,7 +153,9 @@ func recordWithdrawn(tx *state.Tx, c *model.Change) error {
 		if h, ok := state.Get[model.HostRow](tx.Untracked(), c.HostID); ok {
 			w.Waves = ro.WavesIn(h.EnvID())
 		}
-		w.Waves.Check, w.Waves.Soak = "", "" // the host may keep this for long, and a check needs its author
+		// The host may keep this for long, and a check needs its author.
+		w.Waves.Check = ""
+		w.Waves.Soak = ""
 		if app, err := lookup.ByName[model.ApplicationRow](tx.Untracked(), c.OrgID, lookup.WithTasks(tx, c).Tasks[0].Origin.Application); err == nil {
 			w.AppID = app.ID
 		}

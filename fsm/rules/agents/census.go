@@ -31,7 +31,8 @@ func TakeCensus(r state.Reader) (c Census) {
 			continue
 		}
 		if since, due := dueSince(r, first, p); due && (c.OldestDue == nil || since.Before(c.DueSince)) {
-			c.OldestDue, c.DueSince = first, since
+			c.OldestDue = first
+			c.DueSince = since
 		}
 	}
 	return c

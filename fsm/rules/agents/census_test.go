@@ -21,7 +21,8 @@ func TestChangeIsDueUntilItsConnectedAgentBeginsIt(t *testing.T) {
 		}
 		return c
 	}
-	first, second := w.Draft(h, 2), w.Draft(h, 1)
+	first := w.Draft(h, 2)
+	second := w.Draft(h, 1)
 	w.Connected("a1", false)
 	expect("offline", 0, nil)
 	w.Connected("a1", true)

@@ -81,7 +81,9 @@ func putCatalogs(tx *state.Tx, orgID string, all []model.Task) ([]model.Catalog,
 func EndPending(c *model.Change, text string, interrupted bool) {
 	for i := range c.Tasks {
 		if t := &c.Tasks[i]; t.Status == model.TaskPending {
-			t.Status, t.Error, t.Interrupted = model.TaskError, text, interrupted
+			t.Status = model.TaskError
+			t.Error = text
+			t.Interrupted = interrupted
 		}
 	}
 	c.Done = true

@@ -65,8 +65,12 @@ func putCompliance(tx *state.Tx, hostID string, o Observation, by *model.AlertMa
 	if row.AppID == "" {
 		return nil
 	}
-	row.Expected, row.Observed, row.Since, row.Sequence = object(o.Expected), object(o.Observed), tx.Now(), by.Sequence
-	row.Resource, row.Cause = by.Resource, o.Cause
+	row.Expected = object(o.Expected)
+	row.Observed = object(o.Observed)
+	row.Since = tx.Now()
+	row.Sequence = by.Sequence
+	row.Resource = by.Resource
+	row.Cause = o.Cause
 	if o.Resource == "" {
 		o.Resource = declaredKey(tx, row)
 	}
@@ -90,7 +94,8 @@ func putCompliance(tx *state.Tx, hostID string, o Observation, by *model.AlertMa
 		if old.Key() == row.Key() && bytes.Equal(old.Expected, row.Expected) && bytes.Equal(old.Observed, row.Observed) && old.Sequence == row.Sequence {
 			return nil
 		}
-		row.Since, row.Adopted = old.Since, old.Adopted && bytes.Equal(old.Observed, row.Observed)
+		row.Since = old.Since
+		row.Adopted = old.Adopted && bytes.Equal(old.Observed, row.Observed)
 		keepCause(row, old)
 	} else if full, err := complianceIsFull(tx, hostID, limits.Errors); err != nil {
 		return err
@@ -215,7 +220,8 @@ func ComplianceErrors(r state.Reader, orgID, hostID string, see plan.See) ([]mod
 	if _, err := lookup.ByID[model.HostRow](r, orgID, hostID); err != nil {
 		return nil, err
 	}
-	out, clear := []model.ComplianceError{}, see.Secrets(plan.HostSecrets(r, hostID))
+	out := []model.ComplianceError{}
+	clear := see.Secrets(plan.HostSecrets(r, hostID))
 	for _, c := range state.List[model.ComplianceRow](r, model.ComplianceOf(hostID)) {
 		out = append(out, complianceDoc(r, c, clear))
 	}
@@ -237,7 +243,8 @@ func complianceDoc(r state.Reader, c *model.ComplianceRow, clear bool) model.Com
 	}
 	doc.ExpectedState, doc.CurrentState = plan.ComplianceStates(r, c)
 	if !clear {
-		doc.ExpectedState, doc.CurrentState = maskDigest(doc.ExpectedState), maskDigest(doc.CurrentState)
+		doc.ExpectedState = maskDigest(doc.ExpectedState)
+		doc.CurrentState = maskDigest(doc.CurrentState)
 	}
 	if c.AppID != "" {
 		doc.Application = cmp.Or(lookup.ApplicationName(r, c.AppID), c.Application)

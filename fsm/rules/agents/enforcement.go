@@ -65,8 +65,10 @@ func Enforcement(r state.Reader, h *model.HostRow, resources bool) model.Enforce
 	var ids []string
 	for _, a := range Applications(r, h.ID) {
 		for _, res := range a.Document.Resources() {
-			ref, rule := res.Ref(), ResourceDrift(out.EffectiveDrift, &a.Document, res)
-			origin, id := model.Origin{Application: a.Name, Type: ref.Type, Name: ref.Name}, resourceID(ref.Type, ref.Key)
+			ref := res.Ref()
+			rule := ResourceDrift(out.EffectiveDrift, &a.Document, res)
+			origin := model.Origin{Application: a.Name, Type: ref.Type, Name: ref.Name}
+			id := resourceID(ref.Type, ref.Key)
 			if rule.Drift != model.DriftEnforce {
 				notes[id] = "application " + a.Name + " declares it too, and does not enforce it"
 			}

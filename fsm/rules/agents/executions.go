@@ -87,7 +87,8 @@ func EndOverdue(tx *state.Tx, agentID, id string) error {
 	if !ok {
 		return nil
 	}
-	if e.Failure = Overdue(tx, e, tx.Now()); e.Failure == "" {
+	e.Failure = Overdue(tx, e, tx.Now())
+	if e.Failure == "" {
 		return nil
 	}
 	return endExecution(tx, e)
@@ -109,12 +110,14 @@ func ClaimExecution(tx *state.Tx, agentID, id, token string) (*model.ExecutionRo
 	if !ok || Halted(tx, e) {
 		return nil, nil
 	}
-	switch e.Failure = Overdue(tx, e, tx.Now()); {
+	e.Failure = Overdue(tx, e, tx.Now())
+	switch {
 	case e.Failure != "":
 	case e.Epoch < tx.Epoch():
 		e.Failure = RestoredFailure
 	case e.Token == "":
-		e.Token, e.Started = token, tx.Now()
+		e.Token = token
+		e.Started = tx.Now()
 		return e, state.Put(tx, e)
 	case e.Token != token:
 		e.Failure = "interrupted: the agent was restarted, so it is unknown how far it ran"
@@ -135,7 +138,8 @@ func Killed(r state.Reader, e *model.ExecutionRow) bool {
 // CancelExecution ends an open execution that has not begun.
 func CancelExecution(tx *state.Tx, e *model.ExecutionRow) error {
 	own := *e
-	own.Canceled, own.Failure = true, "not run: the rollout was canceled"
+	own.Canceled = true
+	own.Failure = "not run: the rollout was canceled"
 	return endExecution(tx, &own)
 }
 
@@ -155,7 +159,9 @@ func RecordOutcomes(tx *state.Tx, outcomes []ExecutionOutcome, room int64) (err 
 		if !ok {
 			continue
 		}
-		e.Failure, e.Canceled, e.ExitStatus = o.Failure, o.Killed && Killed(tx, e), o.ExitStatus
+		e.Canceled = o.Killed && Killed(tx, e)
+		e.Failure = o.Failure
+		e.ExitStatus = o.ExitStatus
 		if e.Token == "" && e.Epoch == tx.Epoch() && e.Failure == "" {
 			e.Failure = "the agent reported a result without the permission to begin"
 		}
@@ -166,9 +172,11 @@ func RecordOutcomes(tx *state.Tx, outcomes []ExecutionOutcome, room int64) (err 
 			if stored[e.Rollout]+len(o.Output) > maxRolloutOutput || int64(len(o.Output)) > room {
 				o.Output = cutMiddle(o.Output, minHostOutput)
 			}
-			stored[e.Rollout], room = stored[e.Rollout]+len(o.Output), room-int64(len(o.Output))
+			stored[e.Rollout] = stored[e.Rollout] + len(o.Output)
+			room = room - int64(len(o.Output))
 		}
-		if e.OutputSize = len(o.Output); o.Output != "" {
+		e.OutputSize = len(o.Output)
+		if o.Output != "" {
 			if e.Output, err = state.PutContent(tx, e.OrgID, []byte(o.Output)); err != nil {
 				return err
 			}
@@ -185,7 +193,8 @@ func storedOutput(r state.Reader, rollout string) (size int) {
 	seen := map[string]bool{}
 	for _, e := range state.List[model.ExecutionRow](r, model.ObjectsOf(rollout)) {
 		if !seen[e.Output] {
-			seen[e.Output], size = true, size+e.OutputSize
+			seen[e.Output] = true
+			size = size + e.OutputSize
 		}
 	}
 	return size
@@ -193,7 +202,8 @@ func storedOutput(r state.Reader, rollout string) (size int) {
 
 // endExecution stores an execution as done, and ends its host's turn if it is to.
 func endExecution(tx *state.Tx, e *model.ExecutionRow) error {
-	e.Done, e.Ended = true, tx.Now()
+	e.Done = true
+	e.Ended = tx.Now()
 	if err := state.Put(tx, e); err != nil || !e.EndsTurn {
 		return err
 	}

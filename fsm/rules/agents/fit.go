@@ -40,7 +40,8 @@ func Truncate(s string, limit int) string {
 		return strings.ToValidUTF8(s, "\uFFFD")
 	}
 	for keep := min(len(s), limit); keep > 1; keep = keep * 3 / 4 {
-		head, tail := s[:keep/2], s[len(s)-keep/2:]
+		head := s[:keep/2]
+		tail := s[len(s)-keep/2:]
 		out := strings.ToValidUTF8(head, "") + fmt.Sprintf("\n... %d bytes left out ...\n", len(s)-len(head)-len(tail)) + strings.ToValidUTF8(tail, "")
 		if jsonLen(out) <= limit {
 			return out
@@ -63,7 +64,8 @@ func shorten(raw json.RawMessage) json.RawMessage {
 	if err := json.Unmarshal(raw, &attrs); err != nil {
 		return nil
 	}
-	out, size := map[string]json.RawMessage{}, 0
+	out := map[string]json.RawMessage{}
+	size := 0
 	for _, key := range slices.Sorted(maps.Keys(attrs)) {
 		value := attrs[key]
 		if len(value) > maxAttribute {
@@ -73,7 +75,8 @@ func shorten(raw json.RawMessage) json.RawMessage {
 			}
 			value = model.ToJSON(Truncate(text, maxAttribute))
 		}
-		if size += jsonLen(key) + len(value) + 4; size > maxObserved {
+		size += jsonLen(key) + len(value) + 4
+		if size > maxObserved {
 			break
 		}
 		out[key] = value

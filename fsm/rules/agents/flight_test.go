@@ -170,7 +170,8 @@ func (f *flight) checkChange(c *model.Change) {
 			f.T.Fatalf("task %d of change %s is %s with the text %q", i, c.ID, task.Status, task.Error)
 		}
 		// An expiry may be corrected by what happened; nothing else that was reported changes.
-		key, now := fmt.Sprint(c.ID, "/", i), string(task.Status)+task.Error
+		key := fmt.Sprint(c.ID, "/", i)
+		now := string(task.Status) + task.Error
 		if was, ok := f.ended[key]; ok && was != now {
 			f.T.Fatalf("task %s was %q and is %q", key, was, now)
 		}

@@ -185,8 +185,10 @@ func RecordKeys(tx *state.Tx, agentID string, trusted model.OrgPublicKeys, seali
 	if err := OvertakeKeys(tx, a.OrgID, trusted); err != nil {
 		return err
 	}
-	if a.OrgKeys = trusted; serial > a.SealingSerial {
-		a.SealingKey, a.SealingSerial = sealingKey, serial
+	a.OrgKeys = trusted
+	if serial > a.SealingSerial {
+		a.SealingKey = sealingKey
+		a.SealingSerial = serial
 	}
 	return state.Put(tx, a)
 }
@@ -216,7 +218,8 @@ func RecordAgentKey(tx *state.Tx, agentID string, from, next []byte) error {
 	if !ok || !bytes.Equal(a.PublicKey, from) || bytes.Equal(from, next) {
 		return nil
 	}
-	a.PublicKey, a.KeyReplaced = next, tx.Now()
+	a.PublicKey = next
+	a.KeyReplaced = tx.Now()
 	if org, ok := state.Get[model.OrgKey](tx, a.OrgID); ok {
 		a.KeyRound = org.AgentRound
 	}

@@ -58,7 +58,8 @@ func (w *keyWorld) rotate() model.OrgPublicKeys {
 
 func TestNewClusterKeyGivesSigningKeysThatOldSecretsDoNotYield(t *testing.T) {
 	w := newKeyWorld(t)
-	first, stolen := w.keys().Public, w.db.Save(t)
+	first := w.keys().Public
+	stolen := w.db.Save(t)
 	withOldKey := w.rotate()
 	w.db.Restore(t, stolen)
 	next := seal.NewKey()
@@ -77,7 +78,8 @@ func TestNewClusterKeyGivesSigningKeysThatOldSecretsDoNotYield(t *testing.T) {
 }
 
 func TestKeysOfAnotherOrganizationAreNotFollowed(t *testing.T) {
-	w, other := newKeyWorld(t), newKeyWorld(t)
+	w := newKeyWorld(t)
+	other := newKeyWorld(t)
 	theirs := other.rotate()
 	w.update(func(tx *state.Tx) error { return agents.OvertakeKeys(tx, w.org, theirs) })
 	if k := w.keys(); k.Public.Generation != 0 || k.SigningKeyOf(w.db.Local(), theirs) != nil {
@@ -125,7 +127,8 @@ func TestSealedSettingOpensAfterRotationsAndAfterAnOlderRestore(t *testing.T) {
 		}
 		return doc
 	}
-	docs, snapshot := []model.Setting{sealed("first")}, w.db.Save(t)
+	docs := []model.Setting{sealed("first")}
+	snapshot := w.db.Save(t)
 	next := seal.NewKey()
 	w.ring.Add(next)
 	w.update(func(tx *state.Tx) error { return state.PutClusterKeys(tx, state.ClusterKeys{Active: next.ID()}) })

@@ -108,7 +108,9 @@ func TestRebuildRestartsSharedServiceForFilesOfEachApplication(t *testing.T) {
 	installApp(w, "vhost")
 	w.Finish(w.HostID)
 	w.Rebuild()
-	if got, want := w.TakeResources(w.HostID), "/etc/a /etc/b httpd[0 1] /etc/v httpd[3]"; got != want {
+	got := w.TakeResources(w.HostID)
+	want := "/etc/a /etc/b httpd[0 1] /etc/v httpd[3]"
+	if got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 	w.Expect(rulestest.InSync)

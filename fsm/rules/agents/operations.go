@@ -22,10 +22,13 @@ func endOperation(tx *state.Tx, row *model.RolloutHostRow, result model.RolloutS
 	if result == model.RolloutCanceled || result == model.RolloutSkipped {
 		// The host is in the middle of its operations, so the next one must not begin.
 		if ro, ok := state.Get[model.RolloutRow](tx.Untracked(), row.Rollout); ok && ro.Outcome == "" {
-			result, reason = model.RolloutFailed, cmp.Or(reason, "its change was canceled")
+			result = model.RolloutFailed
+			reason = cmp.Or(reason, "its change was canceled")
 		}
 	}
-	last.State, last.Ended, last.Reason = result, tx.Now(), Truncate(reason, maxReason)
+	last.State = result
+	last.Ended = tx.Now()
+	last.Reason = Truncate(reason, maxReason)
 	switch {
 	case result != model.RolloutSucceeded || row.Turn.Left == 0:
 		return result, reason

@@ -42,7 +42,8 @@ func NextOrder(tx *state.Tx, hostID, id string, term uint64, ttl time.Duration) 
 			return nil, false, err
 		}
 	}
-	change.Order, change.Started = id, tx.Now()
+	change.Order = id
+	change.Started = tx.Now()
 	if err := state.Put(tx, change); err != nil {
 		return nil, false, err
 	}

@@ -23,7 +23,8 @@ func TestOrdersOneAtATimeInOrder(t *testing.T) {
 	if o := w.Order(h, "none"); o != nil {
 		t.Errorf("an order without a change: %+v", o)
 	}
-	first, second := w.Draft(h, 2), w.Draft(h, 1)
+	first := w.Draft(h, 2)
+	second := w.Draft(h, 1)
 	o := w.Order(h, "O1")
 	if o == nil || o.ChangeID != first.ID || o.AgentID != "a1" || o.OrgID != w.Org || o.Term != 3 || o.Sequence != 1 || !o.Expires.After(o.Issued) {
 		t.Fatalf("order %+v", o)
@@ -171,7 +172,8 @@ func TestExpiredOrders(t *testing.T) {
 	now := time.Now()
 	w.DB.SetClock(func() time.Time { return now })
 	h := w.Enroll("a1", "h1")
-	c, next := w.Draft(h, 2), w.Draft(h, 1)
+	c := w.Draft(h, 2)
+	next := w.Draft(h, 1)
 	w.Order(h, "O1")
 	expire := func() (closed bool) {
 		w.Do(func(tx *state.Tx) error {
@@ -231,7 +233,8 @@ func TestDeletedInstanceInterruptsItsChange(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
 	h := w.Enroll("a1", "h1")
-	out, waiting := w.Draft(h, 2), w.Draft(h, 1)
+	out := w.Draft(h, 2)
+	waiting := w.Draft(h, 1)
 	w.Order(h, "O1")
 	w.Reply("a1", "O1", agents.StepOutcome{Step: 0, OK: true})
 	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, w.Org, h) })

@@ -27,19 +27,30 @@ func VisibleTasks(c *model.Change, see plan.See) []model.Task {
 	failed := slices.ContainsFunc(out, func(t model.Task) bool { return t.Secret && t.Fail != "" })
 	for i := range out {
 		t := &out[i]
-		t.Changed, t.Undone = false, t.Undone && !failed
+		t.Changed = false
+		t.Undone = t.Undone && !failed
 		switch {
 		case failed && !c.Done:
-			t.Status, t.Error, t.Output, t.Interrupted = model.TaskPending, "", "", false
+			t.Status = model.TaskPending
+			t.Error = ""
+			t.Output = ""
+			t.Interrupted = false
 		case failed:
-			t.Status, t.Error, t.Output, t.Interrupted = model.TaskError, HiddenError, "", false
+			t.Status = model.TaskError
+			t.Error = HiddenError
+			t.Output = ""
+			t.Interrupted = false
 		case !t.Reported:
 		case t.Undone:
-			t.Error, t.Output = "undone by the agent; "+HiddenOutput, ""
+			t.Error = "undone by the agent; " + HiddenOutput
+			t.Output = ""
 		case t.Status == model.TaskError && t.Fail != "":
-			t.Error, t.Output = t.Fail, "" // it depends on no secret
+			// It depends on no secret.
+			t.Error = t.Fail
+			t.Output = ""
 		case t.Status == model.TaskError:
-			t.Error, t.Output = HiddenError, ""
+			t.Error = HiddenError
+			t.Output = ""
 		case t.Output != "":
 			t.Output = HiddenOutput
 		}
@@ -53,15 +64,18 @@ func maskOutcomes(r *state.Tx, hostID string, outs []StepOutcome) []StepOutcome 
 	var texts []string
 	for i, out := range outs {
 		if out.Error != "" || out.Output != "" {
-			at, texts = append(at, i), append(texts, Truncate(out.Error, plan.MaxMasked), Truncate(out.Output, plan.MaxMasked))
+			at = append(at, i)
+			texts = append(texts, Truncate(out.Error, plan.MaxMasked), Truncate(out.Output, plan.MaxMasked))
 		}
 	}
 	if len(at) == 0 {
 		return outs
 	}
-	outs, texts = slices.Clone(outs), plan.MaskTexts(r.Untracked(), hostID, texts...)
+	outs = slices.Clone(outs)
+	texts = plan.MaskTexts(r.Untracked(), hostID, texts...)
 	for n, i := range at {
-		outs[i].Error, outs[i].Output = texts[2*n], texts[2*n+1]
+		outs[i].Error = texts[2*n]
+		outs[i].Output = texts[2*n+1]
 	}
 	return outs
 }
@@ -90,10 +104,12 @@ func hideOutput(tx *state.Tx, row *model.ComplianceRow) {
 		return
 	}
 	if failed {
-		row.Output.Check, row.Observed = model.PlainText(found.Error), model.ToJSON(checkError{HiddenOutput})
+		row.Output.Check = model.PlainText(found.Error)
+		row.Observed = model.ToJSON(checkError{HiddenOutput})
 	}
 	if row.Correction.Error != "" {
-		row.Output.Correction, row.Correction.Error = row.Correction.Error, HiddenOutput
+		row.Output.Correction = row.Correction.Error
+		row.Correction.Error = HiddenOutput
 	}
 }
 
@@ -101,10 +117,12 @@ func hideOutput(tx *state.Tx, row *model.ComplianceRow) {
 func WithOutput(c *model.ComplianceRow) *model.ComplianceRow {
 	out := *c
 	if text := c.Output.Check; text != "" {
-		out.Observed, out.Message = model.ToJSON(checkError{text}), strings.Replace(out.Message, HiddenOutput, text, 1)
+		out.Observed = model.ToJSON(checkError{text})
+		out.Message = strings.Replace(out.Message, HiddenOutput, text, 1)
 	}
 	if text := c.Output.Correction; text != "" {
-		out.Correction.Error, out.Message = text, strings.Replace(out.Message, HiddenOutput, text, 1)
+		out.Correction.Error = text
+		out.Message = strings.Replace(out.Message, HiddenOutput, text, 1)
 	}
 	return &out
 }

@@ -52,7 +52,8 @@ func TestSecretsAreMaskedInOutput(t *testing.T) {
 	} {
 		w.Do(func(tx *state.Tx) error {
 			o, _ := state.Edit[model.Order](tx, "o")
-			o.Done, o.Answered = false, false
+			o.Done = false
+			o.Answered = false
 			if err := state.Put(tx, o); err != nil {
 				return err
 			}

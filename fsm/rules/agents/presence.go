@@ -72,7 +72,8 @@ func RecordPresence(tx *state.Tx, ts []Transition) error {
 		}
 		if t.Copied && !p.Copied || t.Single && p.Copied {
 			text := copiedText
-			if p.Copied = t.Copied; !p.Copied {
+			p.Copied = t.Copied
+			if !p.Copied {
 				text = "only one machine runs the agent of this host again; it gets changes"
 			}
 			if err := reportAgent(tx, t.AgentID, text); err != nil {
@@ -81,7 +82,8 @@ func RecordPresence(tx *state.Tx, ts []Transition) error {
 		}
 		if t.Version != "" && p.Problem != t.Problem {
 			text := problemText + t.Problem
-			if p.Problem = t.Problem; p.Problem == "" {
+			p.Problem = t.Problem
+			if p.Problem == "" {
 				text = "the agent works again"
 			}
 			if err := reportAgent(tx, t.AgentID, text); err != nil {
@@ -96,7 +98,8 @@ func RecordPresence(tx *state.Tx, ts []Transition) error {
 			p.Version = t.Version
 		}
 		if t.Version != "" && !p.Started.Equal(t.Started) {
-			p.Started, p.Restarted = t.Started, tx.Now()
+			p.Started = t.Started
+			p.Restarted = tx.Now()
 		}
 		if err := state.Put(tx, p); err != nil {
 			return err

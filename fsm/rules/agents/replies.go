@@ -95,13 +95,18 @@ func recordTask(c *model.Change, t *model.Task, out StepOutcome) bool {
 	if !awaitsResult(t) {
 		return false
 	}
-	t.Changed, t.Output, t.Interrupted, t.Error = out.Changed, out.Output, out.Interrupted, out.Error
+	t.Changed = out.Changed
+	t.Output = out.Output
+	t.Interrupted = out.Interrupted
+	t.Error = out.Error
 	t.Reported = !out.Skipped && out.Output+out.Error != ""
 	if out.OK {
-		t.Status, t.Error = model.TaskOK, ""
+		t.Status = model.TaskOK
+		t.Error = ""
 		return true
 	}
-	t.Status, t.Undone = model.TaskError, out.Undone
+	t.Status = model.TaskError
+	t.Undone = out.Undone
 	switch {
 	case t.Error != "":
 	case out.Undone:
@@ -133,9 +138,11 @@ func deleteUnwatched(tx *state.Tx, hostID string, tasks []*model.Task) {
 	if len(tasks) == 0 {
 		return
 	}
-	ids, origins := map[string]bool{}, map[model.Origin]bool{}
+	ids := map[string]bool{}
+	origins := map[model.Origin]bool{}
 	for _, t := range tasks {
-		ids[resourceID(t.Collection, t.Resource)], origins[t.Origin] = true, true
+		ids[resourceID(t.Collection, t.Resource)] = true
+		origins[t.Origin] = true
 	}
 	DeleteAnswers(tx, hostID, func(res *model.HostResource) bool { return ids[res.Resource] && !isAnswered(tx, res) })
 	for _, c := range state.List[model.ComplianceRow](tx, model.ComplianceOf(hostID)) {
@@ -218,7 +225,8 @@ func RecordAlert(tx *state.Tx, agentID string, o Observation, limits ComplianceL
 	if o.Compliant {
 		return clearCompliance(tx, a.HostID, o, mark)
 	}
-	o.Expected, o.Observed = shorten(o.Expected), maskCheckError(tx, a.HostID, shorten(o.Observed))
+	o.Expected = shorten(o.Expected)
+	o.Observed = maskCheckError(tx, a.HostID, shorten(o.Observed))
 	if model.HasFreeText(o.Origin.Type) {
 		o.Observed = plan.MaskState(tx.Untracked(), a.HostID, o.Observed)
 	}

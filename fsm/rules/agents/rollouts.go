@@ -95,7 +95,8 @@ func settle(tx *state.Tx, row *model.RolloutHostRow, result model.RolloutState, 
 		case !c.Done:
 			return state.Put(tx, row)
 		case c.Failed() && !c.Canceled:
-			result, reason = model.RolloutFailed, ""
+			result = model.RolloutFailed
+			reason = ""
 		case c.Failed() && result != model.RolloutFailed:
 			result = model.RolloutCanceled
 		}
@@ -111,22 +112,28 @@ func settle(tx *state.Tx, row *model.RolloutHostRow, result model.RolloutState, 
 // EndRolloutHost stores the result of a host in a rollout. A host that has done its work keeps running until the rollout's check has passed.
 func EndRolloutHost(tx *state.Tx, row *model.RolloutHostRow, result model.RolloutState, reason string) error {
 	if row.Turn != nil {
-		if result, reason = endOperation(tx, row, result, reason); result == model.RolloutRunning {
+		result, reason = endOperation(tx, row, result, reason)
+		if result == model.RolloutRunning {
 			return state.Put(tx, row)
 		}
 	}
 	if result == model.RolloutSucceeded && row.State == model.RolloutRunning && row.Check != model.CheckPassed && row.Check != model.CheckSkipped {
 		if ro, ok := state.Get[model.RolloutRow](tx.Untracked(), row.Rollout); ok && ro.Waves.Verifies() {
-			row.Check, row.SoakEnds = model.CheckDue, time.Time{}
+			row.Check = model.CheckDue
+			row.SoakEnds = time.Time{}
 			return state.Put(tx, row)
 		}
 	}
 	if result == model.RolloutSucceeded && row.State == model.RolloutFailed { // a late result has replaced the error of an expired order
 		if ro, ok := state.Get[model.RolloutRow](tx.Untracked(), row.Rollout); ok && ro.Waves.Verifies() {
-			result, reason, row.Check = model.RolloutFailed, "it has finished late, so it was not checked: retry it", model.CheckFailed
+			result = model.RolloutFailed
+			reason = "it has finished late, so it was not checked: retry it"
+			row.Check = model.CheckFailed
 		}
 	}
-	row.State, row.Reason, row.Ended = result, Truncate(reason, maxReason), tx.Now()
+	row.State = result
+	row.Reason = Truncate(reason, maxReason)
+	row.Ended = tx.Now()
 	if result == model.RolloutFailed {
 		if ro, ok := state.Get[model.RolloutRow](tx, row.Rollout); ok {
 			row.Attempt = ro.Attempt

@@ -126,8 +126,10 @@ func RecordSyncState(tx *state.Tx, agentID string, s SyncState) (more bool, err 
 		}
 	}
 	dropRepeated(tx, a.HostID, s.AlertsReset)
-	sync.LastSequence, sync.Epoch = max(sync.LastSequence, s.Highest), tx.Epoch()
-	sync.Journal, sync.Digest = s.Journal, s.Digest
+	sync.LastSequence = max(sync.LastSequence, s.Highest)
+	sync.Epoch = tx.Epoch()
+	sync.Journal = s.Journal
+	sync.Digest = s.Digest
 	return false, state.Put(tx, sync)
 }
 
@@ -233,7 +235,8 @@ func applySteps(tx *state.Tx, o *model.Order, c *model.Change, h HeldOrder, news
 	open := slices.ContainsFunc(c.Tasks, func(t model.Task) bool { return t.Status == model.TaskPending })
 	if open && h.Done {
 		EndPending(c, unknownOutcome, true)
-		open, news = false, true
+		open = false
+		news = true
 	}
 	if o.Done == open || !o.Answered {
 		news = true
@@ -241,7 +244,9 @@ func applySteps(tx *state.Tx, o *model.Order, c *model.Change, h HeldOrder, news
 	if !news {
 		return false, nil
 	}
-	o.Answered, o.Done, c.Done = true, !open, !open
+	o.Answered = true
+	o.Done = !open
+	c.Done = !open
 	if err := PutChange(tx, c); err != nil {
 		return false, err
 	}
@@ -265,7 +270,8 @@ func restoredChange(tx *state.Tx, a *model.Agent, h HeldOrder) (*model.Change, e
 		num = counter.Next
 	}
 	if num >= counter.Next || num < counter.Oldest {
-		counter.Next, counter.Oldest = max(counter.Next, num+1), min(counter.Oldest, num)
+		counter.Next = max(counter.Next, num+1)
+		counter.Oldest = min(counter.Oldest, num)
 		_ = state.Put(tx, counter) // cannot fail
 	}
 	c := &model.Change{

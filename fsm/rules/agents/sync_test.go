@@ -135,7 +135,8 @@ func TestSyncStateWithoutOldOrdersInterruptsThem(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			var out, waiting *model.Change
 			r := newRestored(t, func(r *restoredWorld) {
-				out, waiting = r.queue(), r.queue()
+				out = r.queue()
+				waiting = r.queue()
 				if !r.next("o1") {
 					t.Fatal("no order")
 				}
@@ -151,7 +152,8 @@ func TestSyncStateWithoutOldOrdersInterruptsThem(t *testing.T) {
 				})
 			}
 			for _, c := range []*model.Change{out, waiting} {
-				if c = r.change(c.ID); !c.Done || !c.Tasks[0].Interrupted || c.Tasks[0].Status != model.TaskError {
+				c = r.change(c.ID)
+				if !c.Done || !c.Tasks[0].Interrupted || c.Tasks[0].Status != model.TaskError {
 					t.Errorf("%+v", c)
 				}
 			}
@@ -173,7 +175,8 @@ func TestSyncStateOfManyOrders(t *testing.T) {
 			return agents.RecordResult(tx, "a1", "o1", []agents.StepOutcome{{OK: true}})
 		})
 		r.Do(func(tx *state.Tx) error { return orchestrate.DeleteChange(tx, r.Org, r.hostID, gone.OrderNum) })
-		open, slow = r.queue(), r.queue()
+		open = r.queue()
+		slow = r.queue()
 	})
 	other := r.Host("h2")
 	var foreign *model.Change
@@ -226,8 +229,10 @@ func TestLanesOfAnOlderVersion(t *testing.T) {
 func TestAgentCannotReportAChangeWithAHugeNumber(t *testing.T) {
 	t.Parallel()
 	r := newRestored(t, func(*restoredWorld) {})
-	near, far := held("o1", "near", 1, true, true), held("o2", "far", 2, true, true)
-	near.ChangeNum, far.ChangeNum = 50, math.MaxInt-1
+	near := held("o1", "near", 1, true, true)
+	far := held("o2", "far", 2, true, true)
+	near.ChangeNum = 50
+	far.ChangeNum = math.MaxInt - 1
 	r.reportSync(2, near, far)
 	for id, want := range map[string]int{"near": 50, "far": 51} {
 		if c := r.change(id); c == nil || c.OrderNum != want {

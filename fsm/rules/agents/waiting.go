@@ -53,7 +53,8 @@ func ChangeWaits(r state.Reader, first, c *model.Change) string {
 		}
 		return why
 	}
-	began, trial := sent && o.Answered, ""
+	began := sent && o.Answered
+	trial := ""
 	if sent && !c.Canceled {
 		if timeout := lookup.RiskyTimeout(r, c); timeout > 0 {
 			trial = fmt.Sprintf("; it is risky: the agent undoes it unless the machine works within %d s after its last task", timeout)

@@ -15,7 +15,9 @@ import (
 func Application(r state.Reader, a *model.ApplicationRow, show lookup.Show) model.Application {
 	doc := a.Document
 	_, doc.Parameters = shownParts(a, show)
-	doc.UUID, doc.Version, doc.Locked = a.ID, a.Version, a.Locked
+	doc.UUID = a.ID
+	doc.Version = a.Version
+	doc.Locked = a.Locked
 	doc.Organization = lookup.OrganizationName(r, a.OrgID)
 	return doc
 }
@@ -112,7 +114,10 @@ func Organization(r state.Reader, o *model.OrganizationRow, show lookup.Show) mo
 // Distribution is the document of a distribution: as it was given, with what the server sets.
 func Distribution(r state.Reader, d *model.DistributionRow, show lookup.Show) model.Distribution {
 	doc := d.Document
-	doc.UUID, doc.Version, doc.Organization, doc.Locked = d.ID, d.Version, lookup.OrganizationName(r, d.OrgID), d.Locked
+	doc.UUID = d.ID
+	doc.Version = d.Version
+	doc.Organization = lookup.OrganizationName(r, d.OrgID)
+	doc.Locked = d.Locked
 	doc.Settings = lookup.Settings(r, lookup.OwnerOf(d), show)
 	doc.Files, doc.Parameters = shownParts(d, show)
 	return doc
@@ -192,7 +197,9 @@ func OrchestrationHandler(o *model.OrchestrationRow, name string) (model.Orchest
 // Platform is the document of a platform: as it was given, with what the server sets.
 func Platform(r state.Reader, p *model.PlatformRow, show lookup.Show) model.Platform {
 	doc := p.Document
-	doc.UUID, doc.Version, doc.Organization = p.ID, p.Version, lookup.OrganizationName(r, p.OrgID)
+	doc.UUID = p.ID
+	doc.Version = p.Version
+	doc.Organization = lookup.OrganizationName(r, p.OrgID)
 	doc.Driver.Name, doc.Driver.Description = driverWords(doc.Driver.ClassName)
 	doc.Settings = lookup.Settings(r, lookup.OwnerOf(p), show)
 	doc.Files, doc.Parameters = shownParts(p, show)

@@ -13,7 +13,8 @@ import (
 func DescribeFile(k model.TemplatedRow, f *model.File) model.File {
 	doc := *f
 	st := k.State().Files[f.Name]
-	doc.UUID, doc.Version = k.State().FileID(f.Name), st.Version
+	doc.UUID = k.State().FileID(f.Name)
+	doc.Version = st.Version
 	if _, app := k.(*model.ApplicationRow); !app && doc.Delimiter == nil {
 		start, end := f.Marks()
 		doc.Delimiter = &model.Delimiter{Start: start, End: end}
@@ -100,7 +101,8 @@ func Parameter(r state.Reader, orgID, ofID, name string, show lookup.Show) (mode
 
 // shownParts are the files and parameters of a document with what the server sets, and secret defaults as show says.
 func shownParts(k model.TemplatedRow, show lookup.Show) (files []model.File, params []model.Parameter) {
-	files, params = []model.File{}, []model.Parameter{}
+	files = []model.File{}
+	params = []model.Parameter{}
 	for i := range *k.FileList() {
 		files = append(files, DescribeFile(k, &(*k.FileList())[i]))
 	}
@@ -121,7 +123,8 @@ func AddContents(r state.Reader, a *model.ApplicationRow, doc *model.Application
 		f := &doc.Files[i]
 		if digest := a.Files[f.Name].Content; digest != "" {
 			content, _ := state.Content(r, a.OrgID, digest)
-			if room -= len(content); room > 0 && plan.IsText(content) {
+			room -= len(content)
+			if room > 0 && plan.IsText(content) {
 				f.Content = new(string(content))
 			}
 		}

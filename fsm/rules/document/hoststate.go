@@ -36,7 +36,9 @@ func (a Awaited) AddTo(doc *model.Host) {
 	drifted := doc.Sync == model.SyncDrifted || doc.Sync == model.SyncUnchecked
 	switch {
 	case a.Changes:
-		doc.State, doc.Reason, doc.Failed = model.HostUpdating, upcomingWaits, nil
+		doc.State = model.HostUpdating
+		doc.Reason = upcomingWaits
+		doc.Failed = nil
 	case a.Comparison && !drifted:
 		doc.Reason = strings.TrimPrefix(doc.Reason+"; its description changed, and is being compared with what was applied", "; ")
 	default:
@@ -57,23 +59,30 @@ func SetOwnState(r state.Reader, doc *model.Host, hostID string) (idle bool) {
 	drift, found := driftOf(r, hostID)
 	doc.Sync = cmp.Or(drift, model.SyncPending)
 	if instance.Gone {
-		doc.State, doc.Reason, doc.Sync = model.HostError, instance.Error, model.SyncUnknown
+		doc.State = model.HostError
+		doc.Reason = instance.Error
+		doc.Sync = model.SyncUnknown
 		return false
 	}
 	if instance.Provisioning {
-		doc.State, doc.Reason = model.HostProvisioning, cmp.Or(machineWaits(r, instance), agents.HostWaits(r, hostID))
+		doc.State = model.HostProvisioning
+		doc.Reason = cmp.Or(machineWaits(r, instance), agents.HostWaits(r, hostID))
 		if instance.State == model.InstanceError {
-			doc.State, doc.Reason = model.HostError, "its machine could not be made: "+instance.Error
+			doc.State = model.HostError
+			doc.Reason = "its machine could not be made: " + instance.Error
 			doc.Sync = model.SyncUnknown
 		}
 		return false
 	}
 	if instance.Agentless {
-		doc.State, doc.Sync, doc.Reason = model.HostReady, model.SyncUnknown, agentlessReason(r, instance)
+		doc.State = model.HostReady
+		doc.Sync = model.SyncUnknown
+		doc.Reason = agentlessReason(r, instance)
 		return false
 	}
 	if why := agents.Problem(r, hostID); why != "" {
-		doc.State, doc.Reason = model.HostError, why
+		doc.State = model.HostError
+		doc.Reason = why
 		doc.Sync = cmp.Or(drift, model.SyncUnknown)
 		return false
 	}
@@ -87,7 +96,8 @@ func SetOwnState(r state.Reader, doc *model.Host, hostID string) (idle bool) {
 	}
 	var reasons []string
 	failed, actions := failedChanges(r, instance)
-	doc.State, doc.Failed = model.HostReady, failed
+	doc.State = model.HostReady
+	doc.Failed = failed
 	for _, num := range doc.Failed {
 		if c, ok := state.Find[model.Change](r, model.ChangeNumbered(hostID, num)); ok {
 			reasons = append(reasons, failureReason(r, c))
@@ -163,7 +173,8 @@ const upcomingWaits = "its changes are being planned, one host after the other"
 // the machine lacks an action of one, such as a restart.
 func failedChanges(r state.Reader, i *model.InstanceRow) (nums []int, actions bool) {
 	for _, f := range plan.Failures(r, i) {
-		nums, actions = append(nums, f.Num), actions || f.Action != nil
+		nums = append(nums, f.Num)
+		actions = actions || f.Action != nil
 	}
 	slices.Sort(nums)
 	return slices.Compact(nums), actions

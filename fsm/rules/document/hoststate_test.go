@@ -23,7 +23,9 @@ func TestDriftOfflineAndUncheckedAreToldApart(t *testing.T) {
 	alert := agents.Observation{Origin: model.Origin{Application: "site", Type: "files", Name: "a"}, Collection: "files", Resource: "/etc/a"}
 	report := func(expected, observed string) {
 		alert.Sequence++
-		alert.Expected, alert.Observed, alert.Compliant = rulestest.Value(expected), rulestest.Value(observed), expected == ""
+		alert.Expected = rulestest.Value(expected)
+		alert.Observed = rulestest.Value(observed)
+		alert.Compliant = expected == ""
 		w.Do(func(tx *state.Tx) error {
 			return agents.RecordAlert(tx, "a1", alert, agents.ComplianceLimits{Errors: 9, Bytes: 999})
 		})
@@ -124,7 +126,8 @@ func TestHostSaysWhatFailed(t *testing.T) {
 		t.Errorf("the host is %s: %s, failed changes %v", doc.State, doc.Reason, doc.Failed)
 	}
 	w.Connected("a1", false)
-	if doc = w.HostDoc(h); !strings.Contains(doc.Reason, "; agent offline since ") {
+	doc = w.HostDoc(h)
+	if !strings.Contains(doc.Reason, "; agent offline since ") {
 		t.Errorf("the failed host is offline: %s", doc.Reason)
 	}
 }

@@ -111,12 +111,15 @@ func Instance(r state.Reader, orgID, hostID string) (model.Instance, error) {
 	}
 	if a, ok := state.Find[model.Agent](r, model.AgentOfHost(hostID)); ok {
 		if p, ok := state.Get[model.Presence](r, a.ID); ok {
-			if doc.AgentVersion = p.Version; p.Up {
+			doc.AgentVersion = p.Version
+			if p.Up {
 				doc.SynapseState = model.SynapseUp
 			}
 		}
 	}
-	doc.Waiting, doc.Error, doc.Reason = agents.WaitsFor(r, hostID), i.Error, i.Reason
+	doc.Waiting = agents.WaitsFor(r, hostID)
+	doc.Error = i.Error
+	doc.Reason = i.Reason
 	if doc.Waiting == "" {
 		doc.Waiting = machineWaits(r, i)
 	}

@@ -26,7 +26,8 @@ func UnwaivedDrift(r state.Reader, hostID string) []*model.ComplianceRow {
 
 // driftOf returns what the agent of a host has reported: SyncDrifted, SyncUnchecked or "", and the reasons in words.
 func driftOf(r state.Reader, hostID string) (sync model.Sync, reasons []string) {
-	count, givenUp := map[model.Sync]int{}, 0
+	count := map[model.Sync]int{}
+	givenUp := 0
 	for _, c := range state.List[model.ComplianceRow](r, model.ComplianceOf(hostID)) {
 		count[c.Sync]++
 		if c.Correction.GaveUp {
@@ -35,9 +36,11 @@ func driftOf(r state.Reader, hostID string) (sync model.Sync, reasons []string) 
 	}
 	add := func(kind model.Sync, one, many string) {
 		if n := count[kind]; n == 1 {
-			sync, reasons = cmp.Or(sync, kind), append(reasons, "a resource "+one)
+			sync = cmp.Or(sync, kind)
+			reasons = append(reasons, "a resource "+one)
 		} else if n > 1 {
-			sync, reasons = cmp.Or(sync, kind), append(reasons, fmt.Sprintf("%d resources %s", n, many))
+			sync = cmp.Or(sync, kind)
+			reasons = append(reasons, fmt.Sprintf("%d resources %s", n, many))
 		}
 	}
 	add(model.SyncDrifted, "has drifted", "have drifted")
@@ -45,7 +48,8 @@ func driftOf(r state.Reader, hostID string) (sync model.Sync, reasons []string) 
 		reasons = append(reasons, fmt.Sprintf("the agent gave up correcting %d", givenUp))
 	}
 	add(model.SyncUnchecked, "cannot be checked", "cannot be checked")
-	if add(model.SyncWaived, "is waived", "are waived"); sync == model.SyncWaived {
+	add(model.SyncWaived, "is waived", "are waived")
+	if sync == model.SyncWaived {
 		sync = ""
 	}
 	if hasUnlistedDrift(r, hostID) {
@@ -127,7 +131,8 @@ func Sync(r state.Reader, h *model.HostRow, see plan.See) model.SyncStatus {
 
 // enforcedResources returns the ids of the resources whose mode is enforce, if the host has compliance errors.
 func enforcedResources(r state.Reader, h *model.HostRow) map[string]bool {
-	ids, drifted := map[string]bool{}, len(state.Keys[model.ComplianceRow](r, model.ComplianceOf(h.ID))) > 0
+	ids := map[string]bool{}
+	drifted := len(state.Keys[model.ComplianceRow](r, model.ComplianceOf(h.ID))) > 0
 	for _, res := range agents.Enforcement(r, h, drifted).Resources {
 		ids[res.ID] = res.Drift == model.DriftEnforce
 	}

@@ -78,8 +78,10 @@ func Propose(tx *state.Tx, req AdoptRequest) (*Proposal, error) {
 		return nil, p.refusal(err)
 	}
 	var hosts []string
-	if p.Scope = "host"; p.editsApp {
-		p.Scope, hosts = "application", state.Keys[model.ContextRow](tx.Untracked(), model.ContextsOfApplication(app.ID))
+	p.Scope = "host"
+	if p.editsApp {
+		p.Scope = "application"
+		hosts = state.Keys[model.ContextRow](tx.Untracked(), model.ContextsOfApplication(app.ID))
 	}
 	reviewed := []any{p.Adoption, p.observed, app.Version, ctx.ID, ctx.Version, hosts}
 	p.Proposal = state.Digest(model.ToJSON(reviewed))[:32]

@@ -131,7 +131,9 @@ func (p *Proposal) editTree(t *model.Tree, res model.Resource) (err error) {
 	if p.tree, err = orchestrate.TreeContent(p.tx, p.app.OrgID, p.app.ID, t.Name); err != nil {
 		return err
 	}
-	p.tree.Entries, p.tree.Contents = slices.Clone(p.tree.Entries), nil // the contents are stored already
+	// The contents are stored already.
+	p.tree.Entries = slices.Clone(p.tree.Entries)
+	p.tree.Contents = nil
 	_, path, _ := strings.Cut(p.Drift.Name, "/")
 	i := slices.IndexFunc(p.tree.Entries, func(e model.TreeEntry) bool { return e.Path == path })
 	if i < 0 {
@@ -143,7 +145,9 @@ func (p *Proposal) editTree(t *model.Tree, res model.Resource) (err error) {
 		p.describe("remove %s from tree %s of application %s", path, t.Name, p.app.Name)
 		return nil
 	}
-	entry, mode, fields := &p.tree.Entries[i], "", map[string]any{"content": nil}
+	entry := &p.tree.Entries[i]
+	mode := ""
+	fields := map[string]any{"content": nil}
 	if entry.IsDir() && t.DirectoryMode == "" || !entry.IsDir() && t.Mode == "" {
 		fields["mode"] = &mode
 	}
@@ -156,7 +160,8 @@ func (p *Proposal) editTree(t *model.Tree, res model.Resource) (err error) {
 			return errNotStatable("mode")
 		}
 		p.addDiff(p.Resource, fmt.Sprintf("mode: %04o\n", uint32(entry.Mode)), fmt.Sprintf("mode: %04o\n", bits))
-		entry.Mode, p.editsApp = fs.FileMode(bits), true
+		entry.Mode = fs.FileMode(bits)
+		p.editsApp = true
 	}
 	if f, ok := res.(*model.File); ok {
 		return p.editContent(f, &entry.Digest)

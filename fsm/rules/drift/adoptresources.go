@@ -113,11 +113,16 @@ func (p *Proposal) noun() string { return collection.Noun(p.Drift.Type) + " " + 
 
 // remove deletes a resource from the application.
 func (p *Proposal) remove(res model.Resource) {
-	doc, ref := &p.app.Document, res.Ref()
-	doc.Files, doc.Directories = without(doc.Files, ref), without(doc.Directories, ref)
-	doc.Users, doc.Groups = without(doc.Users, ref), without(doc.Groups, ref)
-	doc.Packages, doc.Repositories = without(doc.Packages, ref), without(doc.Repositories, ref)
-	doc.Services, doc.Entries = without(doc.Services, ref), without(doc.Entries, ref)
+	doc := &p.app.Document
+	ref := res.Ref()
+	doc.Files = without(doc.Files, ref)
+	doc.Directories = without(doc.Directories, ref)
+	doc.Users = without(doc.Users, ref)
+	doc.Groups = without(doc.Groups, ref)
+	doc.Packages = without(doc.Packages, ref)
+	doc.Repositories = without(doc.Repositories, ref)
+	doc.Services = without(doc.Services, ref)
+	doc.Entries = without(doc.Entries, ref)
 	p.describe("remove %s from application %s; all its hosts get back what they had before it", p.noun(), p.app.Name)
 }
 
@@ -142,8 +147,10 @@ func (p *Proposal) switchService(s *model.Service) error {
 		return nil
 	}
 	words := "stopped, and not started at boot"
-	if p.service = "disable"; running {
-		p.service, words = "enable", "running, and started at boot"
+	p.service = "disable"
+	if running {
+		p.service = "enable"
+		words = "running, and started at boot"
 	}
 	p.describe("describe %s as %s, on host %s only", p.noun(), words, p.Host.Name)
 	p.addDiff(p.noun()+" of "+p.Host.Name, fmt.Sprintf("enabled: %s\n", model.ToJSON(was)), fmt.Sprintf("enabled: %t\n", running))
@@ -225,7 +232,8 @@ func (p *Proposal) editTemplatedAttribute(attributes map[string]any, name string
 	}
 	public := func(o model.Owner, secret bool) bool { return !secret && p.See(o, false) }
 	text, err := p.carry(p.templateOf(template, freemarker.Options{Start: "${", End: "}"}, public), found)
-	if attributes[name] = text; text != template {
+	attributes[name] = text
+	if text != template {
 		p.describe("edit the template of %s of %s in application %s", name, p.noun(), p.app.Name)
 	}
 	return err

@@ -50,10 +50,13 @@ func Step(ctx context.Context, store Store, ws *state.WatchSet) (time.Duration, 
 	if err != nil {
 		return 0, err
 	}
-	idle, due := maxIdle, map[string][]string{} // keys by organization
+	// keys by organization
+	idle := maxIdle
+	due := map[string][]string{}
 	add := func(res *model.HostResource, at time.Time) {
 		left := at.Sub(view.Now())
-		if idle = min(idle, left); left <= 0 && lookup.OrganizationThere(view, res.OrgID) {
+		idle = min(idle, left)
+		if left <= 0 && lookup.OrganizationThere(view, res.OrgID) {
 			due[res.OrgID] = append(due[res.OrgID], res.Key())
 		}
 	}

@@ -51,7 +51,8 @@ func find[T any](r state.Reader, rows []*T, name string, resourceOf func(*T) mod
 		if found != nil {
 			return nil, model.Errorf(model.Invalid, "%.200q names several resources: write %s or %s", name, first, id)
 		}
-		found, first = row, id
+		found = row
+		first = id
 	}
 	return found, nil
 }
@@ -105,9 +106,11 @@ func endOfWaiver(now time.Time, a model.HostAction) (time.Time, error) {
 	}
 	until, err := model.ParseTime("until", a.Until)
 	if date, notDate := time.Parse(time.DateOnly, a.Until); notDate == nil {
-		until, err = date.Add(day-time.Second), nil
+		until = date.Add(day - time.Second)
+		err = nil
 	}
-	if example := now.Add(7 * day).UTC(); err != nil || !until.After(now) || until.Sub(now) > maxWaiver {
+	example := now.Add(7 * day).UTC()
+	if err != nil || !until.After(now) || until.Sub(now) > maxWaiver {
 		return now, model.Errorf(model.Invalid, "until is %.40q: give a date or a time in the next ten years, like %s or %s",
 			a.Until, example.Format(time.DateOnly), example.Format(time.RFC3339))
 	}
@@ -220,7 +223,8 @@ func subjectOf(r state.Reader, res *model.HostResource, c *model.ComplianceRow) 
 		}
 	}
 	if c != nil {
-		s.Drift, s.Path = c.Message, c.Path
+		s.Drift = c.Message
+		s.Path = c.Path
 	}
 	return s
 }

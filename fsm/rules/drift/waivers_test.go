@@ -145,7 +145,8 @@ func TestQuestionIsRepeatedUntilItIsAnswered(t *testing.T) {
 	s.Do(s.ask(model.HostAction{Resource: "site.conf"}))
 	s.report("files/site.conf", "")
 	s.ExpectJSON(s.questions(), `"answer":"none"`)
-	if s.pass(8 * 24 * time.Hour); len(s.questions()) > 0 {
+	s.pass(8 * 24 * time.Hour)
+	if len(s.questions()) > 0 {
 		t.Errorf("closed questions are kept: %v", s.questions())
 	}
 }

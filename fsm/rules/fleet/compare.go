@@ -30,7 +30,8 @@ func (q *query) compareKey(key string, operator selector.Operator, values ...sel
 		choices = f.choices()
 	}
 	var others []selector.Value
-	exact, folded := map[string]bool{}, map[string]bool{}
+	exact := map[string]bool{}
+	folded := map[string]bool{}
 	for _, v := range values {
 		if f.normalize != nil && !v.Pattern {
 			if v.Text, err = f.normalize(v.Text); err != nil {
@@ -82,7 +83,8 @@ func (q *query) anyValue(f *field, passes test) predicate {
 		if !q.spend(0) {
 			return false
 		}
-		if values = f.values(h, values[:0]); f.synonyms != nil {
+		values = f.values(h, values[:0])
+		if f.synonyms != nil {
 			values = f.synonyms(h, values)
 		}
 		return slices.ContainsFunc(values, func(value string) bool { return q.spend(len(value)) && passes(h, value) })
@@ -121,7 +123,8 @@ func (q *query) holds(f *field, h *Host, value string, operator selector.Operato
 	}
 	versions := f.versions || hasVersionPrefix(value) || hasVersionPrefix(other)
 	if versions {
-		value, other = strings.TrimPrefix(value, "v"), strings.TrimPrefix(other, "v")
+		value = strings.TrimPrefix(value, "v")
+		other = strings.TrimPrefix(other, "v")
 	}
 	x, isNumber := number(value)
 	y, otherIsNumber := number(other)

@@ -54,7 +54,8 @@ func (q *query) count(values valuesFunc, hosts []*Host) map[string]int {
 // Facets counts the hosts by state, environment, application, system, platform, agent, updates and reboot. Except for applications, the
 // terms of a facet's own key are left out, so that it shows what other values would select.
 func (s *Selection) Facets() map[string][]model.Facet {
-	all, matching := map[string][]model.Facet{}, classify(s.Hosts)
+	all := map[string][]model.Facet{}
+	matching := classify(s.Hosts)
 	for _, key := range facetKeys() {
 		f, _ := s.query.field(key) // the keys are known
 		facets := []model.Facet{}
@@ -84,7 +85,8 @@ func classify(hosts []*Host) (counts []classCount) {
 	for _, h := range hosts {
 		i, ok := index[h.class]
 		if !ok {
-			i, counts = len(counts), append(counts, classCount{example: h})
+			i = len(counts)
+			counts = append(counts, classCount{example: h})
 			index[h.class] = i
 		}
 		counts[i].hosts++
@@ -121,11 +123,13 @@ func (s *Selection) GroupBy(key string) ([]*model.HostCount, error) {
 	var values []string
 	without := "-" + f.key + ":*"
 	for _, h := range s.Hosts {
-		if values = s.query.distinctOf(f.values, h, values); len(values) == 0 {
+		values = s.query.distinctOf(f.values, h, values)
+		if len(values) == 0 {
 			count("", without, h)
 		}
 		for _, value := range values {
-			if count(value, "", h); len(groups) > maxGroups {
+			count(value, "", h)
+			if len(groups) > maxGroups {
 				return nil, model.Errorf(model.Invalid, "group: %s has more than %d values: select fewer hosts", f.key, maxGroups)
 			}
 		}

@@ -123,13 +123,17 @@ const maxUnmatched = 10
 func (q *query) unmatched(t selector.Term, family string, whole predicate) (texts []string) {
 	terms := q.terms
 	q.rechecking = true
-	defer func() { q.terms, q.rechecking = terms, false }()
+	defer func() {
+		q.terms = terms
+		q.rechecking = false
+	}()
 	listed := family == keyState || canonicalKey(t.Key) == keyAgent || q.objectField(family) != nil
 	var known map[string]bool // names or ids
 	if t.Operator == selector.Equal && len(t.Values) > 1 && (family == keyName || family == keyID) {
 		known = make(map[string]bool, len(q.hosts))
 		for _, h := range q.hosts {
-			if q.spend(0); family == keyID {
+			q.spend(0)
+			if family == keyID {
 				known[h.Summary.UUID] = true
 			} else {
 				known[h.Summary.Name] = true

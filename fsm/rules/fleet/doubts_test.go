@@ -82,7 +82,8 @@ func TestExclusionThatLacksDataOfAHostMustBeConfirmed(t *testing.T) {
 func TestAlternativeThatMatchesNoHostIsNamed(t *testing.T) {
 	t.Parallel()
 	f := newSeededFleet(t, 3)
-	name, id := f.host(0).Name, f.host(1).ID
+	name := f.host(0).Name
+	id := f.host(1).ID
 	f.expectQuestions(map[string]string{
 		"name:" + name + ",wbe2": "name:wbe2 matches no host", "name:" + strings.Repeat(name+",", 50) + "wbe2": "name:wbe2",
 		"name:" + name + " or name:wbe2": "name:wbe2", "web* or bd*": "bd* matches", `{name in ["wbe2", "` + name + `"]}`: "name:wbe2",

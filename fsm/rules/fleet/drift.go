@@ -49,7 +49,8 @@ func (q *query) resourceIDs() func(c *model.ComplianceRow) string {
 // empty, only errors with this id, name or path count. The cursor of the result is the position for the next page. Error: Invalid.
 func (s *Selection) Drift(by, resource string, req PageRequest) (model.DriftList, error) {
 	list := model.DriftList{All: len(s.Hosts), Items: []model.DriftGroup{}, Warnings: s.Warnings}
-	by, req.Sort = cmp.Or(by, byResource), cmp.Or(req.Sort, "-hosts")
+	by = cmp.Or(by, byResource)
+	req.Sort = cmp.Or(req.Sort, "-hosts")
 	if known := []string{byResource, byHost, byEnvironment, byNothing}; !slices.Contains(known, by) {
 		return list, model.Errorf(model.Invalid, "group: %v", unknown("grouping", by, known))
 	}
@@ -57,7 +58,8 @@ func (s *Selection) Drift(by, resource string, req PageRequest) (model.DriftList
 	if known := []string{"hosts", "errors", "since", "name"}; !slices.Contains(known, order) {
 		return list, model.Errorf(model.Invalid, "sort: %v", unknown("order", order, known))
 	}
-	id, groups := s.query.resourceIDs(), map[string][]finding{}
+	id := s.query.resourceIDs()
+	groups := map[string][]finding{}
 	wanted := func(c *model.ComplianceRow) bool {
 		return resource == "" || resource == c.Name || resource == c.Path || resource == id(c)
 	}
@@ -83,8 +85,12 @@ func (s *Selection) Drift(by, resource string, req PageRequest) (model.DriftList
 	for _, findings := range shown {
 		list.Items = append(list.Items, s.describeDrift(by, findings))
 	}
-	list.Count, list.Total, list.Hosts, list.Cursor = len(shown), len(groups), len(drifted.Hosts), next
-	if list.Facets = drifted.Facets(); list.Errors == 0 {
+	list.Count = len(shown)
+	list.Total = len(groups)
+	list.Hosts = len(drifted.Hosts)
+	list.Cursor = next
+	list.Facets = drifted.Facets()
+	if list.Errors == 0 {
 		list.LastDrift = model.FormatTime(s.lastDrift())
 	}
 	return list, s.query.checkWork()
@@ -139,7 +145,8 @@ func extent(findings []finding) (hosts int, since time.Time) {
 }
 
 func (s *Selection) describeDrift(by string, findings []finding) model.DriftGroup {
-	first, host := findings[0], &findings[0].host.Summary
+	first := findings[0]
+	host := &findings[0].host.Summary
 	hosts, since := extent(findings)
 	g := model.DriftGroup{ID: first.group(by), Hosts: hosts, Errors: len(findings), Since: model.FormatTime(since), Differences: differences(findings)}
 	for _, f := range findings {
@@ -147,10 +154,14 @@ func (s *Selection) describeDrift(by string, findings []finding) model.DriftGrou
 	}
 	if by == byResource || by == byNothing {
 		g.Path = first.Path
-		g.Name, g.Type, g.Application = first.Name, first.Type, cmp.Or(lookup.ApplicationName(s.query.shared, first.AppID), first.Application)
+		g.Name = first.Name
+		g.Type = first.Type
+		g.Application = cmp.Or(lookup.ApplicationName(s.query.shared, first.AppID), first.Application)
 	}
 	if by == byHost || by == byNothing {
-		g.Host, g.Environment, g.Query = host.Name, host.Environment, model.Term(keyID, host.UUID)
+		g.Host = host.Name
+		g.Environment = host.Environment
+		g.Query = model.Term(keyID, host.UUID)
 	}
 	switch by {
 	case byResource:
@@ -158,11 +169,14 @@ func (s *Selection) describeDrift(by string, findings []finding) model.DriftGrou
 		if slices.ContainsFunc(findings, func(f finding) bool { return f.Sync != model.SyncUnchecked }) {
 			verb = "differs"
 		}
-		g.Message, g.Query = fmt.Sprintf("%s %s on %s", first.Title(), verb, plural(hosts, "host")), model.Term(keyDrift, first.resource)
+		g.Message = fmt.Sprintf("%s %s on %s", first.Title(), verb, plural(hosts, "host"))
+		g.Query = model.Term(keyDrift, first.resource)
 	case byHost:
-		g.Name, g.Message = host.Name, g.ID+" has "+plural(len(findings), "drifted resource")
+		g.Name = host.Name
+		g.Message = g.ID + " has " + plural(len(findings), "drifted resource")
 	case byEnvironment:
-		g.Name, g.Message = host.Environment, g.ID+" has "+plural(hosts, "drifted host")
+		g.Name = host.Environment
+		g.Message = g.ID + " has " + plural(hosts, "drifted host")
 		g.Query = model.Term(keyEnvironment, host.Environment) + " drift:*"
 	default:
 		g.Message = first.Message
@@ -180,9 +194,11 @@ func differences(findings []finding) []*model.DriftDifference {
 		d := known[string(key)]
 		if d == nil {
 			d = &model.DriftDifference{Resource: f.resource, Message: f.Message, Sync: f.Sync, Cause: f.Cause}
-			known[string(key)], all = d, append(all, d)
+			known[string(key)] = d
+			all = append(all, d)
 		}
-		if d.Count++; d.Count <= hostsInDifference {
+		d.Count++
+		if d.Count <= hostsInDifference {
 			d.Hosts = append(d.Hosts, model.HostName{Environment: f.host.Summary.Environment, Name: f.host.Summary.Name})
 		}
 	}

@@ -64,7 +64,8 @@ func (q *query) packageField(f *field, name string) {
 	}
 	f.versions = true
 	f.values = func(h *Host, list []string) []string {
-		if q.noteLack(h.packages == nil, "their packages"); h.instance != nil && h.packages == nil {
+		q.noteLack(h.packages == nil, "their packages")
+		if h.instance != nil && h.packages == nil {
 			q.warn("some hosts have not reported their packages yet: -document:packages selects them")
 		}
 		return append(list, versions(h)...)
@@ -112,7 +113,8 @@ func (q *query) namesIn(family string) valuesFunc {
 		case keyLabel:
 			list = slices.AppendSeq(list, maps.Keys(h.Summary.Labels))
 		case keyFact:
-			if list = slices.AppendSeq(list, maps.Keys(h.facts)); h.instance != nil {
+			list = slices.AppendSeq(list, maps.Keys(h.facts))
+			if h.instance != nil {
 				for _, p := range h.instance.Properties {
 					list = append(list, p.Key)
 				}

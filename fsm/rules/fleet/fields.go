@@ -52,7 +52,8 @@ func families() []string { return []string{keyLabel, keySetting, keyFact, keyPac
 
 // canonicalKey returns the key that an alias stands for.
 func canonicalKey(key string) string {
-	switch key = strings.ToLower(key); key {
+	key = strings.ToLower(key)
+	switch key {
 	case "env":
 		return keyEnvironment
 	case "app":
@@ -108,7 +109,8 @@ func (q *query) field(key string) (*field, error) {
 		return f, nil
 	}
 	family, name, dotted := strings.Cut(key, ".")
-	switch family = canonicalKey(family); {
+	family = canonicalKey(family)
+	switch {
 	case family == keyRole:
 		return nil, fmt.Errorf("a role can only be selected: write %s:NAME", keyRole)
 	case !slices.Contains(families(), family):
@@ -143,9 +145,11 @@ func (q *query) hostField(key string) *field {
 	f := &field{key: key}
 	switch key {
 	case keyName:
-		f.values, f.exact = single(func(h *Host) string { return h.Summary.Name }), true
+		f.values = single(func(h *Host) string { return h.Summary.Name })
+		f.exact = true
 	case keyID:
-		f.values, f.exact = single(func(h *Host) string { return h.Summary.UUID }), true
+		f.values = single(func(h *Host) string { return h.Summary.UUID })
+		f.exact = true
 		f.normalize = func(id string) (string, error) { return strings.ToUpper(id), nil }
 	case keyAddress:
 		f.values = func(h *Host, list []string) []string {
@@ -164,19 +168,23 @@ func (q *query) hostField(key string) *field {
 			return name
 		})
 	case keyState:
-		f.values, f.choices = single(func(h *Host) string { return string(h.Summary.Status) }), stateWords
+		f.values = single(func(h *Host) string { return string(h.Summary.Status) })
+		f.choices = stateWords
 		lower := memoize(strings.ToLower)
 		f.synonyms = single(func(h *Host) string { return lower(string(h.Summary.State)) })
 		f.normalize = func(word string) (string, error) { return strings.NewReplacer("_", "-", " ", "-").Replace(word), nil }
 	case keyAgent:
-		f.values, f.normalize, f.versions = single(func(h *Host) string { return h.Summary.Agent }), q.agentWord, true
+		f.values = single(func(h *Host) string { return h.Summary.Agent })
+		f.normalize = q.agentWord
+		f.versions = true
 		f.synonyms = single(func(h *Host) string { return h.Summary.AgentVersion })
 	case keyUpdates:
 		return q.updatesField()
 	case keyReboot:
 		return q.rebootField()
 	case keyAgentVersion:
-		f.values, f.versions = single(func(h *Host) string { return h.Summary.AgentVersion }), true
+		f.values = single(func(h *Host) string { return h.Summary.AgentVersion })
+		f.versions = true
 	case keyDrift:
 		id := q.resourceIDs()
 		f.values = func(h *Host, list []string) []string {

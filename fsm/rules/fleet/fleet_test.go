@@ -154,8 +154,10 @@ func TestExpensiveRegularExpressionsAreRefusedAloneAndTogether(t *testing.T) {
 
 func TestHistoryHasEveryQuarterOfAWeek(t *testing.T) {
 	t.Parallel()
-	db, index := seeded(t, 5), &fleet.Index{}
-	r, now := fleet.NewReporter(db, index), db.Now().Truncate(time.Hour).Add(61*time.Minute)
+	db := seeded(t, 5)
+	index := &fleet.Index{}
+	r := fleet.NewReporter(db, index)
+	now := db.Now().Truncate(time.Hour).Add(61 * time.Minute)
 	db.SetClock(func() time.Time { return now })
 	after := func(d time.Duration) []model.HostCounts {
 		now = now.Add(d)
@@ -182,7 +184,8 @@ func TestHistoryHasEveryQuarterOfAWeek(t *testing.T) {
 
 func TestIndexReadsOnlyChangedHostsAgain(t *testing.T) {
 	t.Parallel()
-	db, index := seeded(t, 20), &fleet.Index{}
+	db := seeded(t, 20)
+	index := &fleet.Index{}
 	before := selected(t, index, db, "").Hosts
 	repair(t, db)
 	must(t, db.Update(t.Context(), func(tx *state.Tx) error {
@@ -217,7 +220,8 @@ func FuzzSelect(f *testing.F) {
 }
 
 func BenchmarkPage(b *testing.B) {
-	db, index := seeded(b, 10_000), &fleet.Index{}
+	db := seeded(b, 10_000)
+	index := &fleet.Index{}
 	page := func(text string) {
 		s := selected(b, index, db, text)
 		s.Facets()

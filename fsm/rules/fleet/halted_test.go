@@ -10,7 +10,8 @@ import (
 
 func TestHostsOfAStoppedRolloutAreNotUpdating(t *testing.T) {
 	t.Parallel()
-	s, index := rulestest.NewSite(t, 2), new(fleet.Index)
+	s := rulestest.NewSite(t, 2)
+	index := new(fleet.Index)
 	expect := func(want model.HostStatus) {
 		t.Helper()
 		if got := index.Get(s.DB.Local(), s.Org).Host(s.IDs["h01"]).Summary; got.Status != want {

@@ -75,7 +75,8 @@ func (f *Fleet) History(since time.Time, access Access) []model.HostCounts {
 		return sum
 	})
 	var points []model.HostCounts
-	now, rows := f.view.Now(), state.List[model.HostCountsRow](f.view, model.ObjectsOf(f.orgID))
+	now := f.view.Now()
+	rows := state.List[model.HostCountsRow](f.view, model.ObjectsOf(f.orgID))
 	for t := now.Add(-historyKept).Truncate(sampleEvery).Add(sampleEvery); len(rows) > 0 && t.Before(now); t = t.Add(sampleEvery) {
 		for len(rows) > 1 && !rows[1].Time.After(t) {
 			rows = rows[1:]

@@ -54,7 +54,8 @@ func (x *Index) Get(r state.Reader, orgID string) *Fleet {
 	c := x.cacheOf(orgID)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if f.snapshot = c.newest; f.at != view.Position() {
+	f.snapshot = c.newest
+	if f.at != view.Position() {
 		if len(c.names) > 2*len(f.hosts) { // most are no longer used
 			clear(c.names)
 		}
@@ -108,7 +109,8 @@ func (x *Index) findLarge(view *state.View, events *state.EventCursor, large map
 		x.mu.Unlock()
 	}
 	for _, orgID := range changed {
-		if delete(large, orgID); !lookup.OrgKept(view, orgID) {
+		delete(large, orgID)
+		if !lookup.OrgKept(view, orgID) {
 			x.mu.Lock()
 			delete(x.orgs, orgID)
 			x.mu.Unlock()
@@ -154,8 +156,10 @@ func (s *snapshot) outdated(changed *state.Difference, halt func(string) model.R
 
 // refresh replaces the snapshot by that of the view.
 func (f *Fleet) refresh(known map[profile]*names) {
-	changed, old := f.view.DifferenceFrom(f.at), f.hosts
-	own, shared := state.NewWatchSet(), state.NewWatchSet()
+	changed := f.view.DifferenceFrom(f.at)
+	old := f.hosts
+	own := state.NewWatchSet()
+	shared := state.NewWatchSet()
 	view := f.view.WithAdmission(nil) // waiting for a turn under the lock would block the holder of the turn
 	ownView := view.Watched(own)
 	if changed.Affects(f.members) {
@@ -191,7 +195,9 @@ func (f *Fleet) refresh(known map[profile]*names) {
 	}
 	f.shared = append(shared.Take(), f.shared...)
 	slices.Sort(f.shared)
-	f.at, f.shared, f.warnings = f.view.Position(), slices.Compact(f.shared), s.rules.warnings
+	f.at = f.view.Position()
+	f.shared = slices.Compact(f.shared)
+	f.warnings = s.rules.warnings
 }
 
 // Host returns a host by its id, or nil.

@@ -86,21 +86,24 @@ func (l *HostList) mayName(node selector.Node, app string) bool {
 	if term, ok := node.(selector.Term); err != nil || !ok || canonicalKey(term.Key) != keyApplication {
 		return err != nil || slices.Contains(keys, keyApplication)
 	}
-	with, without := &Host{record: &record{}}, &Host{record: &record{}}
+	with := &Host{record: &record{}}
+	without := &Host{record: &record{}}
 	with.Summary.Applications = []string{app}
 	return matches(with) != matches(without) || q.work < 0
 }
 
 // Hosts returns the matching hosts that have an IP address, by name. It returns an error if there are too many.
 func (l *HostList) Hosts() ([]model.ListedHost, error) {
-	r, all := l.query.own, []model.ListedHost{}
+	r := l.query.own
+	all := []model.ListedHost{}
 	state.Admit(r, l.query.orgID)
 	l.query.work = maxWork
 	appName := memoize(func(id string) string { return lookup.ApplicationName(r, id) })
 	for _, env := range lookup.All[model.EnvironmentRow](r, l.query.orgID) {
 		for _, row := range state.List[model.HostRow](r, model.ObjectsOf(env.ID)) {
 			h := &Host{record: &record{Row: row, base: model.HostSummary{UUID: row.ID, Name: row.Name, Environment: env.Name, Labels: row.Labels}}}
-			if h.Summary = h.base; l.apps {
+			h.Summary = h.base
+			if l.apps {
 				for _, ctx := range state.List[model.ContextRow](r, model.ContextsOf(row.ID)) {
 					h.Summary.Applications = append(h.Summary.Applications, appName(ctx.AppID))
 				}

@@ -46,7 +46,8 @@ func TestFleetListsAreSortedPagedAndCounted(t *testing.T) {
 	f.Must(err)
 	var reasons []string
 	for _, g := range groups {
-		if reasons = append(reasons, g.Value); len(f.selection(g.Query).Hosts) != g.Count {
+		reasons = append(reasons, g.Value)
+		if len(f.selection(g.Query).Hosts) != g.Count {
 			t.Errorf("%s does not select the %d hosts of its group", g.Query, g.Count)
 		}
 	}
@@ -110,7 +111,10 @@ func TestFleetCacheFollowsWrites(t *testing.T) {
 	t.Parallel()
 	f := newSeededFleet(t, 80)
 	site := &rulestest.Site{World: f.World}
-	first, snapshot, planner, deferred := f.DB.Local(), f.DB.Save(t), orchestrate.NewPlanner(f.DB), 0
+	first := f.DB.Local()
+	snapshot := f.DB.Save(t)
+	planner := orchestrate.NewPlanner(f.DB)
+	deferred := 0
 	write := func(what string, waves model.Waves, fn rulestest.Write) (rolloutID string) {
 		rolloutID = site.Begin(waves, fn)
 		for f.checkCache(what, f.DB.Local()); orchestrate.HasDeferredPlans(f.DB.Local()); deferred++ {
@@ -121,7 +125,10 @@ func TestFleetCacheFollowsWrites(t *testing.T) {
 		return rolloutID
 	}
 	f.checkCache("the start", first)
-	prod, staging, drifted, atOnce := f.environment("prod"), f.environment("staging"), f.host(1), model.Waves{}
+	prod := f.environment("prod")
+	staging := f.environment("staging")
+	drifted := f.host(1)
+	atOnce := model.Waves{}
 	write("a new host", atOnce, func(tx *state.Tx) error {
 		return rulestest.Err(orchestrate.CreateHost(tx, f.Org, prod.ID, model.Host{Name: "new"}))
 	})
@@ -141,7 +148,8 @@ func TestFleetCacheFollowsWrites(t *testing.T) {
 		t.Error("no write was deferred")
 	}
 	id := write("the start of a rollout", model.Waves{Batch: "1"}, f.PutSetting(staging, "port", "2"))
-	if write("its pause", atOnce, site.Control(id, rollout.VerbPause)); len(f.selection("reason:*paused").Hosts) == 0 {
+	write("its pause", atOnce, site.Control(id, rollout.VerbPause))
+	if len(f.selection("reason:*paused").Hosts) == 0 {
 		t.Error("no host waits for the paused rollout")
 	}
 	f.checkCache("going back to an earlier view", first)
@@ -154,7 +162,8 @@ func TestHostWhoseStatusChangesBetweenPagesIsListedOnce(t *testing.T) {
 	f := newSeededFleet(t, 10)
 	hosts, next, err := f.selection("").Page(fleet.PageRequest{Limit: 3})
 	f.Must(err)
-	drifted, inSync := f.host(1).ID, f.host(9).ID
+	drifted := f.host(1).ID
+	inSync := f.host(9).ID
 	f.Do(func(tx *state.Tx) error { // they exchange their statuses
 		row := *state.List[model.ComplianceRow](tx, model.ComplianceOf(drifted))[0]
 		state.Delete[model.ComplianceRow](tx, row.Key())

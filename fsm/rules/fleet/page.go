@@ -41,11 +41,13 @@ func page[T any](all []placed[T], req PageRequest) (items []T, next string, exac
 	returned, rest := decodeSketch(req.After)
 	value, name, continued := strings.Cut(rest, "\x00")
 	last := placed[T]{value: value, name: name}
-	if exact = true; continued {
+	exact = true
+	if continued {
 		all, returned, exact = remaining(all, returned, func(p placed[T]) bool { return compare(p, last) <= 0 })
 	}
 	offset := min(req.Offset, len(all))
-	if all = smallest(all, offset+req.Limit+1, compare); len(all) > offset+req.Limit {
+	all = smallest(all, offset+req.Limit+1, compare)
+	if len(all) > offset+req.Limit {
 		all = all[:offset+req.Limit]
 		if end := all[len(all)-1]; !continued || compare(end, last) > 0 {
 			last = end
@@ -87,14 +89,17 @@ const movedWarning = "many items have changed since the last page, so some may b
 
 // smallest returns the n smallest items in order, without sorting the others. It overwrites items.
 func smallest[T any](items []T, n int, compare func(a, b T) int) []T {
-	kept, bounded := items[:0], false
+	kept := items[:0]
+	bounded := false
 	for _, item := range items {
 		if bounded && compare(item, kept[n-1]) > 0 {
 			continue
 		}
-		if kept = append(kept, item); len(kept) == 2*n {
+		kept = append(kept, item)
+		if len(kept) == 2*n {
 			slices.SortFunc(kept, compare)
-			kept, bounded = kept[:n], true
+			kept = kept[:n]
+			bounded = true
 		}
 	}
 	slices.SortFunc(kept, compare)
@@ -150,7 +155,8 @@ func (s *Selection) sortValue(key string) (func(h *Host) string, error) {
 	f, err := s.query.field(key)
 	var values []string
 	return func(h *Host) string {
-		if values = s.query.distinctOf(f.values, h, values); len(values) == 0 {
+		values = s.query.distinctOf(f.values, h, values)
+		if len(values) == 0 {
 			return ""
 		}
 		if n, ok := number(values[0]); ok && !f.versions {
@@ -170,13 +176,16 @@ func sortableNumber(n float64) string {
 
 // sortableText puts the length before each run of digits, so that 10.0.0.9 sorts before 10.0.0.10. The result has no NUL bytes.
 func sortableText(text string) string {
-	out, length := make([]byte, 0, 64), -1 // length is the index of that of the current run
+	// length is the index of that of the current run
+	out := make([]byte, 0, 64)
+	length := -1
 	for _, c := range []byte(strings.ToLower(text)) {
 		switch {
 		case c < '0' || c > '9':
 			length = -1
 		case length < 0:
-			length, out = len(out), append(out, '1')
+			length = len(out)
+			out = append(out, '1')
 		case out[length] < math.MaxUint8:
 			out[length]++
 		}

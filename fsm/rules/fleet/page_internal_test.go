@@ -17,18 +17,22 @@ func numberedItems(count int) (all []placed[int]) {
 func TestItemsThatMoveBetweenPagesAreReturnedOnce(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(20) {
-		r, all, seen := rand.New(rand.NewPCG(seed, 0)), numberedItems(200), map[int]int{}
+		r := rand.New(rand.NewPCG(seed, 0))
+		all := numberedItems(200)
+		seen := map[int]int{}
 		req := PageRequest{Sort: []string{"", "-"}[seed%2], Limit: 1 + r.IntN(40)}
 		for more := true; more; more = req.After != "" {
 			items, next, exact := page(slices.Clone(all), req)
-			if req.After = next; !exact {
+			req.After = next
+			if !exact {
 				break
 			}
 			for _, i := range items {
 				seen[i]++
 			}
 			p := &all[r.IntN(len(all))]
-			p.value, p.name = strconv.Itoa(r.IntN(7)), p.name+" renamed"
+			p.value = strconv.Itoa(r.IntN(7))
+			p.name = p.name + " renamed"
 		}
 		for i := range all {
 			if seen[i] != 1 {

@@ -41,7 +41,8 @@ func (d deferred) concerns(rec *record) bool {
 func awaited(rec *record, writes []deferred) (a document.Awaited) {
 	for _, d := range writes {
 		if write := d.scope.Write; rec.idle && write.Sequence > rec.planned && d.concerns(rec) {
-			a.Changes, a.Comparison = a.Changes || !write.Unsent, a.Comparison || write.Unsent
+			a.Changes = a.Changes || !write.Unsent
+			a.Comparison = a.Comparison || write.Unsent
 		}
 	}
 	return a
@@ -52,8 +53,11 @@ func (h *Host) addAwaited() {
 	s := &h.Summary
 	doc := model.Host{State: s.State, Sync: s.Sync}
 	h.awaited.AddTo(&doc)
-	s.State, s.Sync = doc.State, doc.Sync
+	s.State = doc.State
+	s.Sync = doc.Sync
 	if h.awaited.Changes || h.awaited.Comparison && (s.Status == model.StatusInSync || s.Status == model.StatusNotApplied) {
-		s.Status, s.Reason, s.Since = model.StatusUpdating, doc.Reason, ""
+		s.Status = model.StatusUpdating
+		s.Reason = doc.Reason
+		s.Since = ""
 	}
 }

@@ -54,7 +54,8 @@ type query struct {
 // spend counts the work for a value of a size, and reports whether it may be done.
 func (q *query) spend(bytes int) bool {
 	free := q.work > maxWork-freeWork
-	if q.work -= workPerValue + bytes; free && q.work <= maxWork-freeWork {
+	q.work -= workPerValue + bytes
+	if free && q.work <= maxWork-freeWork {
 		state.Admit(q.own, q.orgID)
 	}
 	return q.work >= 0
@@ -77,7 +78,8 @@ func (q *query) warn(text string) {
 func (q *query) typed() bool { return len(q.within) == 0 }
 
 func (q *query) countTerm() error {
-	if q.terms++; q.terms > maxTerms {
+	q.terms++
+	if q.terms > maxTerms {
 		return fmt.Errorf("there are more than %d terms and patterns, with those of roles: use fewer", maxTerms)
 	}
 	return nil
@@ -178,7 +180,8 @@ func (q *query) word(v selector.Value) (predicate, error) {
 	}
 	q.doubts = unsafe
 	q.noteKey(keyWord)
-	word, id := strings.ToLower(v.Text), strings.ToUpper(v.Text)
+	word := strings.ToLower(v.Text)
+	id := strings.ToUpper(v.Text)
 	contains := func(text string) bool { return q.spend(len(text)) && strings.Contains(strings.ToLower(text), word) }
 	return func(h *Host) bool {
 		return contains(h.Summary.Name) || slices.ContainsFunc(h.addresses, contains) || len(id) >= shortestIDHit && strings.Contains(h.Summary.UUID, id)
@@ -197,7 +200,8 @@ func (q *query) role(name selector.Value) (predicate, error) {
 	if err != nil {
 		return nil, unknown(keyRole, name.Text, objectNames[model.RoleRow](q, nil))
 	}
-	if q.noteKey(keyRole); row.Assigned && !q.bySelector {
+	q.noteKey(keyRole)
+	if row.Assigned && !q.bySelector {
 		return func(h *Host) bool { return q.spend(len(h.profile.roles)) && strings.Contains(h.profile.roles, row.ID) }, nil
 	}
 	return q.saved(row)

@@ -122,9 +122,11 @@ func (rec *record) readMachine(r state.Reader) {
 	rec.base.Address = shorten(cmp.Or(candidates...))
 	rec.base.OS = shorten(strings.TrimSpace(fact("os") + " " + fact("osVersion")))
 	rec.osFamily = unique.Make(fact("osFamily")).Value()
-	rec.base.Power, rec.base.Locked = rec.instance.State, rec.instance.Locked
+	rec.base.Power = rec.instance.State
+	rec.base.Locked = rec.instance.Locked
 	updates, reported := inventory.CountUpdates(r, rec.Row.ID)
-	switch rec.base.Updates = &updates; {
+	rec.base.Updates = &updates
+	switch {
 	case !reported:
 		rec.reboot = rebootUnknown
 	case updates.Reboot:
@@ -181,7 +183,8 @@ func (rec *record) readAgent(r state.Reader) (since time.Time) {
 	if !ok {
 		return since
 	}
-	if rec.base.AgentVersion = presence.Version; presence.Up {
+	rec.base.AgentVersion = presence.Version
+	if presence.Up {
 		rec.base.Agent = agentOnline
 	} else {
 		rec.base.OfflineSince = model.FormatTime(presence.Since)
@@ -190,9 +193,13 @@ func (rec *record) readAgent(r state.Reader) (since time.Time) {
 }
 
 func (rec *record) readStatus(r state.Reader) {
-	s, host := &rec.base, model.Host{}
+	s := &rec.base
+	host := model.Host{}
 	rec.idle = document.SetOwnState(r, &host, s.UUID)
-	s.State, s.Sync, s.Reason, s.Drift = host.State, host.Sync, host.Reason, len(rec.drift)
+	s.State = host.State
+	s.Sync = host.Sync
+	s.Reason = host.Reason
+	s.Drift = len(rec.drift)
 	agentSince := rec.readAgent(r)
 	var since time.Time
 	switch {
@@ -201,7 +208,9 @@ func (rec *record) readStatus(r state.Reader) {
 	case host.State == model.HostUpdating || host.State == model.HostProvisioning:
 		s.Status = model.StatusUpdating
 		if c := agents.FirstOpen(r, s.UUID); c != nil {
-			s.Reason, since, rec.rollout = cmp.Or(currentStep(r, c), agents.ChangeWaits(r, nil, c)), c.Created, c.Rollout
+			s.Reason = cmp.Or(currentStep(r, c), agents.ChangeWaits(r, nil, c))
+			since = c.Created
+			rec.rollout = c.Rollout
 			if host.State == model.HostUpdating && halted(r, c) {
 				s.Status = model.StatusNotApplied
 			}
@@ -209,7 +218,8 @@ func (rec *record) readStatus(r state.Reader) {
 	case len(host.Failed) > 0:
 		s.Status = model.StatusFailed
 		if c, ok := state.Find[model.Change](r, model.ChangeNumbered(s.UUID, slices.Max(host.Failed))); ok {
-			s.Reason, since = failedStep(r, c)+" failed", c.Created
+			s.Reason = failedStep(r, c) + " failed"
+			since = c.Created
 		}
 	case host.State == model.HostError && !rec.idle:
 		s.Status = model.StatusFailed
@@ -221,7 +231,9 @@ func (rec *record) readStatus(r state.Reader) {
 	case host.Sync == model.SyncDrifted:
 		s.Status = model.StatusDrifted
 	case s.Agent == agentOffline:
-		s.Status, s.Reason, since = model.StatusOffline, "agent offline", agentSince
+		s.Status = model.StatusOffline
+		s.Reason = "agent offline"
+		since = agentSince
 		if s.Power == model.InstanceStopped || s.Power == model.InstancePaused {
 			s.Reason += ", as its machine is " + string(s.Power)
 		}
@@ -232,7 +244,8 @@ func (rec *record) readStatus(r state.Reader) {
 	default:
 		s.Status = model.StatusInSync
 	}
-	s.Reason, s.Since = shorten(s.Reason), model.FormatTime(since)
+	s.Reason = shorten(s.Reason)
+	s.Since = model.FormatTime(since)
 }
 
 // halted reports whether a change waits for a user to resume its rollout.

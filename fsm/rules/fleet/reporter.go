@@ -82,7 +82,8 @@ func (r *Reporter) Run(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if r.start(ctx, view, time.Now()); len(r.active) == 0 {
+		r.start(ctx, view, time.Now())
+		if len(r.active) == 0 {
 			ws := state.NewWatchSet()
 			ws.AddEvents(view)
 			idle, cancel := context.WithTimeout(ctx, sweepEvery)
@@ -116,8 +117,12 @@ func (r *Reporter) start(ctx context.Context, view *state.View, now time.Time) {
 			delete(r.active, orgID)
 			delete(r.orgs, orgID)
 		default:
-			result, hosts, sampleDue := make(chan outcome, 1), p.hosts, p.sampleDue
-			p.result, p.pending, p.sampleDue = result, false, false
+			result := make(chan outcome, 1)
+			hosts := p.hosts
+			sampleDue := p.sampleDue
+			p.result = result
+			p.pending = false
+			p.sampleDue = false
 			r.running.Go(func() {
 				r.slots <- struct{}{}
 				defer func() { <-r.slots }()
@@ -139,11 +144,16 @@ func (r *Reporter) collect() error {
 		select {
 		case o := <-p.result:
 			if o.err != nil && model.CodeOf(o.err) != model.NotFound { // the organization may have been deleted since
-				p.result, p.pending = nil, true
+				p.result = nil
+				p.pending = true
 				return fmt.Errorf("report the hosts of organization %s: %w", orgID, o.err)
 			}
-			p.result, p.hosts, p.rested, p.pending = nil, o.hosts, o.rested, p.pending || o.more
-			p.last, p.sampled = o.last, o.sampled
+			p.result = nil
+			p.hosts = o.hosts
+			p.rested = o.rested
+			p.pending = p.pending || o.more
+			p.last = o.last
+			p.sampled = o.sampled
 			if !p.pending {
 				delete(r.active, orgID)
 			}
@@ -181,8 +191,10 @@ func (r *Reporter) markPending(orgID string, sampleDue bool) {
 	if p == nil {
 		p = &progress{}
 	}
-	p.pending, p.sampleDue = true, p.sampleDue || sampleDue
-	r.orgs[orgID], r.active[orgID] = p, p
+	p.pending = true
+	p.sampleDue = p.sampleDue || sampleDue
+	r.orgs[orgID] = p
+	r.active[orgID] = p
 }
 
 // findPending notes the organizations that have had events since the last step. From time to time it also notes those that have
@@ -205,18 +217,21 @@ func (r *Reporter) findPending(view *state.View) {
 	if !sweep && known {
 		return
 	}
-	changed, halt := view.DifferenceFrom(r.sweptAt), haltsIn(view)
+	changed := view.DifferenceFrom(r.sweptAt)
+	halt := haltsIn(view)
 	for orgID, p := range r.orgs {
 		if r.active[orgID] != nil || sampleDue && !p.sampled || view.Position() != r.sweptAt && p.last.outdated(changed, halt) {
 			r.markPending(orgID, sampleDue)
 		}
 	}
-	r.swept, r.sweptAt = view.Now(), view.Position()
+	r.swept = view.Now()
+	r.sweptAt = view.Position()
 }
 
 // unreported returns the rows for one commit, the hosts that are reported after it, and whether others are left.
 func unreported(f *Fleet, reported []*Host) (rows []*model.HostStateRow, done []*Host, left bool) {
-	size, done := 0, make([]*Host, 0, len(f.hosts))
+	size := 0
+	done = make([]*Host, 0, len(f.hosts))
 	for _, h := range f.hosts {
 		for len(reported) > 0 && reported[0] != h && reported[0].Summary.UUID <= h.Summary.UUID {
 			reported = reported[1:]
@@ -229,7 +244,8 @@ func unreported(f *Fleet, reported []*Host) (rows []*model.HostStateRow, done []
 			continue
 		default:
 			if row := report(f.view, h); row != nil {
-				rows, size = append(rows, row), size+rowBytes+len(row.Note)
+				rows = append(rows, row)
+				size = size + rowBytes + len(row.Note)
 			}
 		}
 		done = append(done, h)
@@ -255,7 +271,8 @@ func report(r state.Reader, h *Host) *model.HostStateRow {
 		row.LastDrift = r.Now()
 	}
 	if len(text) > (state.MaxCommit-reportBytes)/2 { // no tenant may stop the reports with a commit that is too large
-		summary.Applications, summary.Labels = []string{}, nil
+		summary.Applications = []string{}
+		summary.Labels = nil
 	}
 	row.Note = string(model.ToJSON(model.EventNote{Environment: summary.Environment, Host: summary.Name, Summary: &summary, Previous: old.Status}))
 	return row

@@ -61,7 +61,8 @@ func NewRoleMatcher(r state.Reader, orgID string) *RoleMatcher {
 				role.Err = checkAssignable(key, given)
 			}
 			if !isTrusted(key) {
-				role.Untrusted, m.machine = key, m.machine || key != keyName && key != keyID
+				role.Untrusted = key
+				m.machine = m.machine || key != keyName && key != keyID
 			}
 		}
 		m.Roles = append(m.Roles, role)
@@ -92,7 +93,8 @@ func (m *RoleMatcher) Match(r state.Reader, row *model.HostRow) map[string]Match
 			results[role.ID] = Unsure
 			continue
 		}
-		m.query.work, m.query.lacks = maxRoleWork, ""
+		m.query.work = maxRoleWork
+		m.query.lacks = ""
 		switch matches := role.matches(h); {
 		case m.query.work < 0:
 		case m.query.lacks != "":
@@ -106,7 +108,9 @@ func (m *RoleMatcher) Match(r state.Reader, row *model.HostRow) map[string]Match
 
 // compileWithKeys compiles the selector of a role, and returns the keys that it reads.
 func (q *query) compileWithKeys(row *model.RoleRow) (matches predicate, keys []string, err error) {
-	q.terms, q.work, q.keys = 0, maxWork, &keys
+	q.terms = 0
+	q.work = maxWork
+	q.keys = &keys
 	defer func() { q.keys = nil }()
 	if matches, err = q.saved(row); errors.Unwrap(err) != nil {
 		err = errors.Unwrap(err) // the callers name the role
@@ -120,7 +124,8 @@ func (q *query) noteKey(key string) {
 		return
 	}
 	family, name, dotted := strings.Cut(key, ".")
-	if key = canonicalKey(family); key == keyFact {
+	key = canonicalKey(family)
+	if key == keyFact {
 		name, _ = inventory.FactName(name)
 	}
 	if dotted {

@@ -36,14 +36,17 @@ func HasRules(r state.Reader, orgID string) bool {
 }
 
 func readRules(own, shared state.Reader, orgID string) *rules {
-	all, count := &rules{query: &query{own: own, shared: shared, orgID: orgID, access: FullAccess()}}, 0
+	all := &rules{query: &query{own: own, shared: shared, orgID: orgID, access: FullAccess()}}
+	count := 0
 	for _, row := range lookup.All[model.RoleRow](shared, orgID) {
 		if len(row.Labels) == 0 {
 			continue
 		}
-		all.query.terms, all.query.work = 0, maxWork
+		all.query.terms = 0
+		all.query.work = maxWork
 		matches, err := all.query.saved(row)
-		if count += len(row.Labels); count > maxRuleLabels {
+		count += len(row.Labels)
+		if count > maxRuleLabels {
 			err = errRuleLabels()
 		}
 		if err != nil {

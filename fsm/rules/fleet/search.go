@@ -68,7 +68,9 @@ func (s *search) matches(id string, texts ...string) bool {
 }
 
 func (s *search) add(r model.SearchResult) {
-	name, text, rank := strings.ToLower(r.Name), strings.Join(s.words, " "), 4
+	name := strings.ToLower(r.Name)
+	text := strings.Join(s.words, " ")
+	rank := 4
 	if name == text {
 		rank = 0
 	} else if strings.HasPrefix(name, text) {
@@ -90,7 +92,8 @@ func (s *search) addObject(row state.Row) {
 	if !ok || !s.access.Read(envID, "") {
 		return
 	}
-	object, path := named.Base(), lookup.URLPath(row, s.shared)
+	object := named.Base()
+	path := lookup.URLPath(row, s.shared)
 	if s.matches(object.ID, object.Name) {
 		s.add(model.SearchResult{Type: row.Table(), Name: object.Name, Path: path})
 	}
@@ -138,7 +141,8 @@ func (f *Fleet) Suggest(text string, access Access) []model.Suggestion {
 		typed = values[strings.LastIndexByte(values, ',')+1:]
 		counts, words = q.suggestValues(key)
 	} else if family, name, ok := strings.Cut(typed, "."); ok && slices.Contains(families(), canonicalKey(family)) {
-		typed, suffix = name, ":"
+		typed = name
+		suffix = ":"
 		counts, words = q.suggestValues(family)
 	} else {
 		return suggestKeys(term, typed)
@@ -146,7 +150,8 @@ func (f *Fleet) Suggest(text string, access Access) []model.Suggestion {
 	for _, word := range words {
 		counts[word] += 0 // it is possible, even if no host has it
 	}
-	before, prefix := term[:len(term)-len(typed)], strings.ToLower(strings.Trim(typed, `"`))
+	before := term[:len(term)-len(typed)]
+	prefix := strings.ToLower(strings.Trim(typed, `"`))
 	var all []model.Suggestion
 	for word, count := range counts {
 		if strings.HasPrefix(strings.ToLower(word), prefix) && len(word) <= maxText {

@@ -140,7 +140,8 @@ func TestFleetSelectsByEffectiveSettings(t *testing.T) {
 			Name: "g", Hosts: []model.GroupedHost{{Environment: "prod", Host: "db-00002.lon"}}, Settings: []model.Setting{rulestest.PlainSetting("port", "2")},
 		}, nil))
 	})
-	org, host := lookup.OwnerOfOrganizationID(f.Org), func(i int) model.Owner { return lookup.OwnerOf(f.host(i)) }
+	org := lookup.OwnerOfOrganizationID(f.Org)
+	host := func(i int) model.Owner { return lookup.OwnerOf(f.host(i)) }
 	f.Set(org, rulestest.PlainSetting("db", `{"port": 5432}`))
 	f.Set(org, rulestest.PlainSetting("other", "3"))
 	for _, i := range []int{0, 1, 4} {

@@ -78,8 +78,10 @@ func (f *Fleet) selectWith(q *query, text string) (*Selection, error) {
 			q.warn("some hosts have no labels from rules, since the rules take too much work: use fewer or simpler ones")
 		}
 	}
-	s.BareWords, s.Unsafe = q.doubts >= unusual, q.doubts == unsafe
-	if s.Warnings = q.warnings; q.access.Complete {
+	s.BareWords = q.doubts >= unusual
+	s.Unsafe = q.doubts == unsafe
+	s.Warnings = q.warnings
+	if q.access.Complete {
 		s.Warnings = append(s.Warnings, f.warnings...)
 	}
 	return s, q.checkWork()
@@ -114,7 +116,8 @@ func (q *query) conditions(text string) ([]condition, error) {
 	if !ok {
 		nodes = selector.And{tree}
 	}
-	conditions, seen := make([]condition, len(nodes)), map[string]string{}
+	conditions := make([]condition, len(nodes))
+	seen := map[string]string{}
 	for i, node := range nodes {
 		if conditions[i].matches, err = q.compile(node); err != nil {
 			return nil, err

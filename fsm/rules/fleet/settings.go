@@ -19,7 +19,8 @@ const maxKeyDots = 8
 // settingValues returns the effective values of KEY or KEY.PATH for the applications of a host. Secrets have no values, for any
 // caller: selectors appear in URLs and logs, and are not audited.
 func (q *query) settingValues(name string) (valuesFunc, error) {
-	secret, declared := lookup.SecretParameters(q.shared, q.orgID), q.declaredKeys()
+	secret := lookup.SecretParameters(q.shared, q.orgID)
+	declared := q.declaredKeys()
 	known := !q.typed() || slices.Contains(declared, name) || q.someHostHas(keySetting, name)
 	if !known {
 		return nil, unknown(keySetting, name, q.knownNames(keySetting))
@@ -38,7 +39,8 @@ func (q *query) settingValues(name string) (valuesFunc, error) {
 		if values, ok := inherited[h.names]; ok && len(h.settings) == 0 {
 			return append(list, values...)
 		}
-		before, same := len(list), len(h.settings) == 0
+		before := len(list)
+		same := len(h.settings) == 0
 		for _, r := range resolvers {
 			if len(h.contexts) == 0 {
 				list = r.appendValues(list, h, &model.ContextRow{})
@@ -118,7 +120,8 @@ func (r *resolver) appendValues(list []string, h *Host, context *model.ContextRo
 	if active.row == nil || active.row.Kind() != model.SettingProperty {
 		return append(list, r.values(active)...)
 	}
-	if r.ofMachine = true; h.instance != nil && r.visible(active.row) {
+	r.ofMachine = true
+	if h.instance != nil && r.visible(active.row) {
 		if value, ok := h.instance.Property(active.row.Property); ok {
 			return append(list, value)
 		}

@@ -43,12 +43,14 @@ func (s *sketch) toggle(tag uint64) {
 
 // tags lists the set. It returns false if that has too many tags.
 func (s *sketch) tags() (map[uint64]bool, bool) {
-	found, rest := map[uint64]bool{}, *s
+	found := map[uint64]bool{}
+	rest := *s
 	for progress := true; progress && len(found) <= len(rest); {
 		progress = false
 		for i := range rest {
 			if tag := rest[i]; tag != 0 && tag == withCheck(tag) && !found[tag] { // the cell holds one tag
-				found[tag], progress = true, true
+				found[tag] = true
+				progress = true
 				rest.toggle(tag)
 			}
 		}

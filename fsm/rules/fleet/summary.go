@@ -82,8 +82,10 @@ func (s *summarizer) summarize(rec *record, old *Host) *Host {
 	}
 	h := &Host{record: rec, Summary: rec.base, names: n, awaited: awaits}
 	h.addAwaited()
-	h.Summary.Environment, h.Summary.Applications = n.environment, n.applications
-	h.Summary.Platform, h.Summary.Distribution = n.platform, n.distribution
+	h.Summary.Environment = n.environment
+	h.Summary.Applications = n.applications
+	h.Summary.Platform = n.platform
+	h.Summary.Distribution = n.distribution
 	h.RuleLabels, h.unsureLabels, h.rulesSkipped = s.rules.labels(h)
 	if same && maps.Equal(old.RuleLabels, h.RuleLabels) && slices.Equal(old.unsureLabels, h.unsureLabels) && old.rulesSkipped == h.rulesSkipped {
 		return old
@@ -122,7 +124,8 @@ func readNames(r state.Reader, orgID string, p profile) *names {
 		}
 	}
 	for _, group := range lookup.SortedByName(groups, func(g *model.HostgroupRow) string { return g.Name }) {
-		n.hostgroups, n.owners = append(n.hostgroups, group.Name), append(n.owners, lookup.OwnerOf(group))
+		n.hostgroups = append(n.hostgroups, group.Name)
+		n.owners = append(n.owners, lookup.OwnerOf(group))
 	}
 	for _, role := range lookup.Roles(r, strings.Fields(p.roles)) {
 		n.owners = append(n.owners, lookup.OwnerOf(role))

@@ -61,7 +61,8 @@ type effects struct {
 func effectsOf(tx *state.Tx, orgID string) (effects, error) {
 	e := effects{hosts: map[string]map[string]bool{}, atOnce: map[string][]string{}, weakened: map[string]string{}}
 	orchestrate.GatesOf(tx, orgID)
-	if e.gates = orchestrate.GatesOf(tx.Before(), orgID); len(e.gates) == 0 {
+	e.gates = orchestrate.GatesOf(tx.Before(), orgID)
+	if len(e.gates) == 0 {
 		return e, nil
 	}
 	ids, err := changedHosts(tx, e.gates)
@@ -137,14 +138,16 @@ func changedHosts(tx *state.Tx, gates map[string]model.Gates) ([]string, error) 
 	}
 	chosen, err := chosenHosts(tx)
 	ids = append(ids, chosen...)
-	before, withdraws := tx.Before(), false
+	before := tx.Before()
+	withdraws := false
 	earlier := func(key string) bool {
 		_, rollout := state.Get[model.RolloutRow](before, key)
 		_, deferred := state.Get[model.DeferredPlan](before, key)
 		return rollout || deferred
 	}
 	for _, c := range state.Changed[model.Change](tx) {
-		if withdraws = withdraws || c.Old != nil; c.Old == nil && !earlier(c.New.Rollout) {
+		withdraws = withdraws || c.Old != nil
+		if c.Old == nil && !earlier(c.New.Rollout) {
 			ids = append(ids, c.New.HostID)
 		}
 	}

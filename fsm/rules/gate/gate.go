@@ -62,7 +62,8 @@ func Examine(tx *state.Tx, req Request) (Verdict, error) {
 	if err != nil || len(e.hosts) == 0 {
 		return Verdict{}, err
 	}
-	v, all := Verdict{Gated: slices.Sorted(maps.Keys(e.hosts)), effects: e, editors: editorsOf(tx)}, map[string]bool{}
+	v := Verdict{Gated: slices.Sorted(maps.Keys(e.hosts)), effects: e, editors: editorsOf(tx)}
+	all := map[string]bool{}
 	for _, envID := range v.Gated {
 		maps.Copy(all, e.hosts[envID])
 		if req.Emergency != "" {
@@ -70,7 +71,8 @@ func Examine(tx *state.Tx, req Request) (Verdict, error) {
 		}
 		in := "environment " + environmentName(tx.Before(), envID) + ": "
 		if why := e.needsApproval(tx, envID, Person(tx, req.Actor)); why != "" && !req.Approved {
-			v.Approval, v.Reasons = true, append(v.Reasons, in+"a second person must approve, since "+why)
+			v.Approval = true
+			v.Reasons = append(v.Reasons, in+"a second person must approve, since "+why)
 		}
 		places := NewPlaces(tx.Before(), req.OrgID, envID, e.gates[envID])
 		for _, hostID := range e.atOnce[envID] {
@@ -243,7 +245,8 @@ func OpenSessions(tx *state.Tx, h *model.HostRow, actor model.JobActor) (time.Ti
 		return time.Time{}, model.Errorf(model.Conflict, "sessions on host %q need no approval: use muster ssh", h.Name)
 	}
 	use := useOf(tx, h.EnvID(), Person(tx, actor))
-	if use.Sessions[h.ID] = tx.Now().Add(sessionFor); len(use.Sessions) > maxSessions {
+	use.Sessions[h.ID] = tx.Now().Add(sessionFor)
+	if len(use.Sessions) > maxSessions {
 		return time.Time{}, model.Errorf(model.Conflict, "%d hosts of the environment are open to you already: wait until the hour of one has ended", maxSessions)
 	}
 	Declare(tx, []string{h.ID}, "sessions")

@@ -34,15 +34,22 @@ func List(r state.Reader, orgID string) []*model.StoredRequestRow {
 // Store stores a request that a verdict holds, or that has a time. row has its organization, actor, description, write, place and time.
 // Error: Conflict (too many are open).
 func Store(tx *state.Tx, row model.StoredRequestRow, body []byte, v Verdict) (_ *model.StoredRequestRow, err error) {
-	row.ID, row.Created, row.Epoch, row.Person = strings.ToLower(model.NewID()[:12]), tx.Now(), tx.Epoch(), Person(tx, row.Actor)
-	row.Description, row.Expires = model.CutText(model.PlainText(row.Description), maxText), tx.Now().Add(model.RequestLife)
+	row.ID = strings.ToLower(model.NewID()[:12])
+	row.Created = tx.Now()
+	row.Epoch = tx.Epoch()
+	row.Person = Person(tx, row.Actor)
+	row.Description = model.CutText(model.PlainText(row.Description), maxText)
+	row.Expires = tx.Now().Add(model.RequestLife)
 	if !row.At.IsZero() {
 		row.Expires = row.At.Add(maxLate)
 	}
-	open, own, ended := 0, 0, 0
+	open := 0
+	own := 0
+	ended := 0
 	for _, other := range List(tx, row.OrgID) {
 		if !other.State.Open() {
-			if ended++; ended >= maxEnded {
+			ended++
+			if ended >= maxEnded {
 				state.Delete[model.StoredRequestRow](tx, other.Key())
 			}
 		} else if open++; other.Person == row.Person {
@@ -62,14 +69,18 @@ func Store(tx *state.Tx, row model.StoredRequestRow, body []byte, v Verdict) (_ 
 
 // hold makes a request wait for what a verdict asks.
 func hold(tx *state.Tx, row *model.StoredRequestRow, v Verdict) error {
-	row.State, row.Gated, row.Hosts, row.Reasons = model.RequestScheduled, v.Gated, v.Hosts, v.Reasons
+	row.State = model.RequestScheduled
+	row.Gated = v.Gated
+	row.Hosts = v.Hosts
+	row.Reasons = v.Reasons
 	if v.NotBefore.After(row.At) && !row.At.After(tx.Now()) { // at a later time the gates are asked again
 		row.At = v.NotBefore
 	}
 	if !v.Approval {
 		return state.Put(tx, row)
 	}
-	row.State, row.Editors = model.RequestWaiting, v.editors
+	row.State = model.RequestWaiting
+	row.Editors = v.editors
 	return cmp.Or(state.Put(tx, row), report(tx, row.OrgID, "request "+row.ID, fmt.Sprintf("request %s of %s in %s waits for approval: muster rollout requests %[1]s",
 		row.ID, row.Actor.Name, strings.Join(environmentNames(tx, row.Gated), ", "))))
 }
@@ -146,7 +157,9 @@ func Approve(tx *state.Tx, key string, actor model.JobActor, planID string) (*mo
 	if err != nil {
 		return nil, err
 	}
-	row.State, row.Approver, row.Write.Plan = model.RequestScheduled, actor.Name, cmp.Or(row.Write.Plan, planID)
+	row.State = model.RequestScheduled
+	row.Approver = actor.Name
+	row.Write.Plan = cmp.Or(row.Write.Plan, planID)
 	return row, state.Put(tx, row)
 }
 
@@ -173,7 +186,10 @@ func Expire(tx *state.Tx, key string) error {
 
 // end deletes the write of a request, which may hold secrets.
 func end(tx *state.Tx, row *model.StoredRequestRow, result model.RequestState, why string) error {
-	row.State, row.Ended, row.Error, row.Write = result, tx.Now(), model.CutText(model.PlainText(why), maxText), model.StoredWrite{}
+	row.State = result
+	row.Ended = tx.Now()
+	row.Error = model.CutText(model.PlainText(why), maxText)
+	row.Write = model.StoredWrite{}
 	if err := state.Put(tx, row); err != nil || result == model.RequestDone || result == model.RequestWithdrawn {
 		return err
 	}
@@ -208,7 +224,8 @@ func Finish(tx *state.Tx, key, rolloutID string, run *model.PipelineRunRow) erro
 		run = begun
 	}
 	if run != nil {
-		row.Pipeline, row.Run = run.Name, run.ID
+		row.Pipeline = run.Name
+		row.Run = run.ID
 	}
 	return end(tx, row, model.RequestDone, "")
 }

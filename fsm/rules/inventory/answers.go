@@ -30,21 +30,28 @@ type Answer struct {
 // Validated returns the response within all limits. An invalid value is replaced by an error.
 func (a Answer) Validated() Answer {
 	if CheckName("command", a.Command) != nil {
-		a.Command, a.Refused, a.Error = "", true, "the agent answered with an invalid name of a command"
+		a.Command = ""
+		a.Refused = true
+		a.Error = "the agent answered with an invalid name of a command"
 	}
 	if a.Refused {
-		a.Digest, a.Value = "", nil
+		a.Digest = ""
+		a.Value = nil
 	}
 	if a.Value != nil {
 		a.Digest = state.Digest(a.Value)
 		if err := validateValue(a.Command, a.Value); err != nil {
-			a.Digest, a.Value, a.Error = "", nil, "the response was not stored: "+err.Error()
+			a.Digest = ""
+			a.Value = nil
+			a.Error = "the response was not stored: " + err.Error()
 		}
 	}
 	if a.Digest == "" {
 		a.Error = cmp.Or(a.Error, "the agent answered without a value")
 	}
-	a.Digest, a.Format, a.Error = printable(a.Digest, 64), printable(a.Format, 16), printable(a.Error, maxError)
+	a.Digest = printable(a.Digest, 64)
+	a.Format = printable(a.Format, 16)
+	a.Error = printable(a.Error, maxError)
 	a.Duration = max(a.Duration, 0)
 	return a
 }
@@ -133,7 +140,8 @@ func (rec *recording) run(id string, answers []Answer) error {
 	if len(batch.Answers) == 0 {
 		return nil
 	}
-	if row.Batches++; len(run.Waiting()) == 0 {
+	row.Batches++
+	if len(run.Waiting()) == 0 {
 		row.State = model.RunDone
 	}
 	if err := state.Put(rec.tx, batch); err != nil {
@@ -171,7 +179,8 @@ func (rec *recording) document(a Answer) (*model.HostAnswer, error) {
 		if err := addVersion(tx, d, a.Format, a.Value, rec.keep); err != nil {
 			return nil, err
 		}
-		out.Version, out.Changed = d.Latest.Version, true
+		out.Version = d.Latest.Version
+		out.Changed = true
 	}
 	if a.RunID == "" && !out.Changed && out.Error == d.Error {
 		return out, nil

@@ -53,7 +53,8 @@ func deleteRun(ctx context.Context, u state.Updater, id string) (err error) {
 			for _, key := range keys[:min(len(keys), batchesPerCommit)] {
 				state.Delete[model.RunAnswers](tx, key)
 			}
-			if more = len(keys) > batchesPerCommit; !more {
+			more = len(keys) > batchesPerCommit
+			if !more {
 				state.Delete[model.RunRow](tx, id)
 			}
 			return nil

@@ -38,7 +38,8 @@ func PutDesign(tx *state.Tx, orgID, name string, views map[string]model.View) er
 	case exists && maps.Equal(old.Views, views):
 		return nil
 	case exists:
-		row.ID, row.Version = old.ID, old.Version+1
+		row.ID = old.ID
+		row.Version = old.Version + 1
 	case len(state.Keys[model.DesignRow](tx, model.ObjectsOf(orgID))) >= maxDesigns:
 		return model.Errorf(model.Invalid, "an organization has at most %d design documents: delete one", maxDesigns)
 	}

@@ -44,7 +44,8 @@ type differ struct {
 }
 
 func (d *differ) add(next Difference) {
-	if d.total++; d.total <= maxDifferences {
+	d.total++
+	if d.total <= maxDifferences {
 		d.found = append(d.found, next)
 	}
 }
@@ -62,7 +63,9 @@ func (d *differ) compare(path string, from, to any) {
 			d.compareLists(path, from, to.([]any))
 			return
 		case string:
-			if a, b := lines(from), lines(to.(string)); len(a) > 2 || len(b) > 2 {
+			a := lines(from)
+			b := lines(to.(string))
+			if len(a) > 2 || len(b) > 2 {
 				d.compareLists(path, a, b)
 				return
 			}
@@ -99,7 +102,8 @@ func (d *differ) compareObjects(path string, from, to map[string]any) {
 }
 
 func (d *differ) compareLists(path string, from, to []any) {
-	removed, added := subtract(from, to), subtract(to, from)
+	removed := subtract(from, to)
+	added := subtract(to, from)
 	for _, element := range removed {
 		d.add(Difference{path, Removed, element, nil})
 	}
@@ -123,7 +127,8 @@ func subtract(a, b []any) (rest []any) {
 	}
 	for _, element := range a {
 		key := encode(element)
-		if count[key]--; count[key] < 0 {
+		count[key]--
+		if count[key] < 0 {
 			rest = append(rest, element)
 		}
 	}

@@ -75,7 +75,8 @@ func (f *fixture) load(id string) Run {
 }
 
 func (f *fixture) record(host string, a Answer) {
-	a.AgentID, a.HostID = host, host
+	a.AgentID = host
+	a.HostID = host
 	f.must(f.Update(f.t.Context(), func(tx *state.Tx) error { return Record(tx, "o", []Answer{a.Validated()}, f.keep, f.room) }))
 }
 
@@ -156,7 +157,8 @@ func TestPackageDatesOutlastRetention(t *testing.T) {
 
 func TestRunsDoNotPileUp(t *testing.T) {
 	f := newFixture(t)
-	both, one := f.run("x", "a", "b"), f.run("x", "a")
+	both := f.run("x", "a", "b")
+	one := f.run("x", "a")
 	f.run("x", "a")
 	if f.load(both).State != model.RunOpen || f.load(one).State != model.RunSuperseded {
 		t.Errorf("the runs are %s and %s", f.load(both).State, f.load(one).State)
@@ -174,7 +176,9 @@ func TestRunsDoNotPileUp(t *testing.T) {
 	f.ask("x", "1")
 	f.ask("x", "1")
 	f.must(CleanRuns(t.Context(), f, f.Local(), state.Position{}))
-	if runs, answers := state.Keys[model.RunRow](f.Local(), model.ObjectsOf("o")), state.Keys[model.RunAnswers](f.Local(), model.ObjectsOf(both)); len(runs) != keptRuns || len(answers) > 0 {
+	runs := state.Keys[model.RunRow](f.Local(), model.ObjectsOf("o"))
+	answers := state.Keys[model.RunAnswers](f.Local(), model.ObjectsOf(both))
+	if len(runs) != keptRuns || len(answers) > 0 {
 		t.Errorf("%d runs and the responses %v are left", len(runs), answers)
 	}
 }

@@ -42,7 +42,8 @@ func (p *Packages) UnmarshalJSON(data []byte) error {
 			if err != nil || token.Kind() != '"' {
 				return cmp.Or(err, fmt.Errorf("the version of the package %.40q is no text", texts[0]))
 			}
-			if texts[i] = token.String(); !isShortText(texts[i]) {
+			texts[i] = token.String()
+			if !isShortText(texts[i]) {
 				return fmt.Errorf("the package %.40q is too long or has control characters", texts[0])
 			}
 		}

@@ -134,7 +134,8 @@ func CreateRun(tx *state.Tx, orgID, command, selector string, hostIDs []string) 
 // supersede ends the runs of the same command that only wait for offline hosts of the next run. Otherwise regular runs would pile up
 // behind one dead machine. It returns how many runs stay open.
 func supersede(tx *state.Tx, next Run) (open int, err error) {
-	r, ended := tx.Untracked(), 0
+	r := tx.Untracked()
+	ended := 0
 	needed := func(hostID string) bool {
 		_, askedAgain := next.waitsFor(hostID)
 		return !askedAgain || Online(r, hostID)
@@ -143,7 +144,8 @@ func supersede(tx *state.Tx, next Run) (open int, err error) {
 		if row.State != model.RunOpen {
 			continue
 		}
-		if open++; row.Command != next.Command || ended == maxSuperseded {
+		open++
+		if row.Command != next.Command || ended == maxSuperseded {
 			continue
 		}
 		run, err := LoadRun(r, row)

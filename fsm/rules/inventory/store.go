@@ -88,7 +88,8 @@ func Put(tx *state.Tx, h *model.HostRow, command string, value []byte) error {
 		return model.Errorf(model.Invalid, "document %.64q: %v", command, err)
 	}
 	d, _ := editDocument(tx, h.OrgID, h.ID, command)
-	d.Checked, d.Error = model.Execution{At: tx.Now()}, ""
+	d.Checked = model.Execution{At: tx.Now()}
+	d.Error = ""
 	if state.Digest(value) != d.Latest.Digest {
 		if err := addVersion(tx, d, "json", value, DefaultRetention()); err != nil {
 			return err
@@ -102,7 +103,10 @@ func editDocument(tx *state.Tx, orgID, hostID, command string) (d *model.Documen
 	d = &model.DocumentRow{OrgID: orgID, HostID: hostID, Command: command}
 	old, exists := state.Get[model.DocumentRow](tx, d.Key())
 	if exists {
-		d.Latest, d.Checked, d.Error, d.History = old.Latest, old.Checked, old.Error, old.History
+		d.Latest = old.Latest
+		d.Checked = old.Checked
+		d.Error = old.Error
+		d.History = old.History
 	}
 	return d, exists
 }

@@ -46,7 +46,8 @@ func CountUpdates(r state.Reader, hostID string) (counts model.HostUpdates, repo
 	d, ok := Get(r, hostID, model.DocumentUpdates)
 	if ok {
 		if c := decodedRow[updateCounts](r, d); c != nil {
-			counts, reported = c.HostUpdates, true
+			counts = c.HostUpdates
+			reported = true
 		}
 	}
 	if !reported || d.Error != "" {
@@ -59,13 +60,15 @@ func CountUpdates(r state.Reader, hostID string) (counts model.HostUpdates, repo
 func UpdatesAt(r state.Reader, hostID string, at time.Time) patch.Updates {
 	oldest := 0
 	for v := range Versions(r, hostID, model.DocumentUpdates) {
-		if oldest = v.Version; v.At.After(at) {
+		oldest = v.Version
+		if v.At.After(at) {
 			continue
 		}
 		d, _ := Get(r, hostID, model.DocumentUpdates) // it has versions
 		content, unread := Content(r, hostID, model.DocumentUpdates, v.Version)
 		u, err := patch.ParseUpdates(content)
-		switch err = cmp.Or(unread, err); {
+		err = cmp.Or(unread, err)
+		switch {
 		case err != nil:
 			return patch.Updates{Error: "its document cannot be read: " + err.Error()}
 		case isOld(u.Refreshed, v.At, at):

@@ -44,7 +44,8 @@ func versionOf(r state.Reader, d *model.DocumentRow, number int) (v model.Docume
 	if !ok {
 		return v, false
 	}
-	if v = row.DocumentVersion; row.Base != "" {
+	v = row.DocumentVersion
+	if row.Base != "" {
 		v.Digest = hex.EncodeToString(row.Sum)
 	}
 	return v, true
@@ -99,7 +100,9 @@ func archive(tx *state.Tx, h *model.DocumentHistory, v model.DocumentVersion) er
 		}
 		if found && len(delta) <= min(max(len(value)/8, smallDelta), maxDelta) {
 			row.Sum, _ = hex.DecodeString(v.Digest) // it is that of a content
-			row.Digest, row.Base, row.Delta = "", h.Base, delta
+			row.Digest = ""
+			row.Base = h.Base
+			row.Delta = delta
 		}
 	}
 	if row.Base == "" {
@@ -108,7 +111,8 @@ func archive(tx *state.Tx, h *model.DocumentHistory, v model.DocumentVersion) er
 	if h.Oldest == h.Latest {
 		h.Replaced = row.Replaced
 	}
-	h.Latest, h.Size = v.Version+1, h.Size+v.Size
+	h.Latest = v.Version + 1
+	h.Size = h.Size + v.Size
 	return state.Put(tx, row)
 }
 
@@ -143,7 +147,8 @@ func (k Retention) exceeded(h *model.DocumentHistory, now time.Time) bool {
 func trim(tx *state.Tx, h *model.DocumentHistory, most int, due func() bool) (deleted int) {
 	for ; deleted < most && h.Oldest < h.Latest && due(); deleted++ {
 		if row, ok := state.Get[model.DocumentVersionRow](tx, model.DocumentVersionKey(h.ID, h.Oldest)); ok {
-			if h.Size -= row.Size; row.Digest == h.Base { // so that it does not outlive the retention for ever
+			h.Size -= row.Size
+			if row.Digest == h.Base { // so that it does not outlive the retention for ever
 				h.Base = ""
 			}
 			state.Delete[model.DocumentVersionRow](tx, row.Key())

@@ -45,7 +45,8 @@ func TestOldVersionsAreSmallDifferencesThatSurviveTheirBase(t *testing.T) {
 		f.must(err)
 	}
 	d, _ := Get(f.Local(), "a", "x")
-	kept, whole := slices.Collect(Versions(f.Local(), "a", "x")), 0
+	kept := slices.Collect(Versions(f.Local(), "a", "x"))
+	whole := 0
 	for _, v := range kept {
 		content, err := Content(f.Local(), "a", "x", v.Version)
 		if string(content) != value(v.Version) || err != nil || v.Digest != state.Digest(content) {
@@ -93,7 +94,9 @@ func TestVersionsOfDeletedDocumentAreHiddenAndThenDeleted(t *testing.T) {
 		}
 		f.must(CleanVersions(t.Context(), f, f.Local(), f.keep))
 	}
-	if versions, histories := f.rowsOf("documentversion"), f.rowsOf("documenthistory"); versions != 1 || histories != 1 {
+	versions := f.rowsOf("documentversion")
+	histories := f.rowsOf("documenthistory")
+	if versions != 1 || histories != 1 {
 		t.Errorf("%d earlier versions and %d histories are left", versions, histories)
 	}
 }

@@ -15,7 +15,8 @@ var errHeld = errors.New("a gate holds the run")
 
 // runGated runs a job on its schedule. If a gate holds the run, it stores the request that runs the job, and returns why nothing has run.
 func (w World) runGated(tx *state.Tx, j *model.JobRow) (held string, err error) {
-	req, tried := gate.Request{OrgID: j.OrgID, Actor: j.Actor}, *j
+	req := gate.Request{OrgID: j.OrgID, Actor: j.Actor}
+	tried := *j
 	write := model.StoredWrite{Method: http.MethodPut, Path: []string{"organizations", lookup.OrganizationName(tx, j.OrgID), "jobs", j.Name, "_run"}}
 	var v gate.Verdict
 	err = tx.Atomic(func() (err error) {

@@ -24,15 +24,21 @@ func ByName(r state.Reader, orgID, name string) (*model.JobRow, error) {
 // Doc returns the document of a job. Its result is computed from its last rollout, so the two cannot disagree.
 func Doc(r state.Reader, j *model.JobRow) model.Job {
 	doc := j.Document
-	doc.UUID, doc.Version, doc.Organization = j.ID, j.Version, lookup.OrganizationName(r, j.OrgID)
-	doc.Next, doc.LastRun, doc.LastError, doc.LastRollout = model.FormatTime(j.Next), model.FormatTime(j.LastRun), j.Error, j.Rollout
+	doc.UUID = j.ID
+	doc.Version = j.Version
+	doc.Organization = lookup.OrganizationName(r, j.OrgID)
+	doc.Next = model.FormatTime(j.Next)
+	doc.LastRun = model.FormatTime(j.LastRun)
+	doc.LastError = j.Error
+	doc.LastRollout = j.Rollout
 	switch {
 	case j.Error != "":
 		doc.LastResult = model.RolloutFailed
 	case j.Skipped:
 		doc.LastResult = model.RolloutSkipped
 	case j.PipelineRun != "":
-		if doc.LastResult, _ = rollout.PipelineStateOf(state.Committed(r), j.OrgID, j.PipelineRun); doc.LastResult == model.RolloutFailed {
+		doc.LastResult, _ = rollout.PipelineStateOf(state.Committed(r), j.OrgID, j.PipelineRun)
+		if doc.LastResult == model.RolloutFailed {
 			doc.LastError = "run " + j.PipelineRun + " of its pipeline has failed"
 		}
 	case j.Rollout != "":
@@ -105,7 +111,8 @@ func putJob(tx *state.Tx, j *model.JobRow, actor model.JobActor, oldName string)
 			return model.NameTaken("job", j.Document.Name)
 		}
 	}
-	j.Name, j.Actor = j.Document.Name, actor
+	j.Name = j.Document.Name
+	j.Actor = actor
 	j.Next = j.NextRun(tx.Now())
 	return state.Put(tx, j)
 }

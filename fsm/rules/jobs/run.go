@@ -145,7 +145,8 @@ func (w World) run(tx *state.Tx, j *model.JobRow, actor model.JobActor, waves mo
 	default:
 		ro, err = w.runOnInput(tx, j, actor, waves)
 	}
-	j.Rollout, j.Skipped = "", ro == nil && j.Document.Query != ""
+	j.Rollout = ""
+	j.Skipped = ro == nil && j.Document.Query != ""
 	if ro != nil {
 		j.Rollout = ro.ID
 	}
@@ -157,7 +158,9 @@ func (w World) run(tx *state.Tx, j *model.JobRow, actor model.JobActor, waves mo
 
 // record notes a run in j and in the logs. A failure is also sent to the notification channels.
 func record(tx *state.Tx, j *model.JobRow, failure string) error {
-	j.LastRun, j.Error, j.Runs = tx.Now(), failure, j.Runs+1
+	j.LastRun = tx.Now()
+	j.Error = failure
+	j.Runs = j.Runs + 1
 	what := fmt.Sprintf("job %s: %s %s", j.Name, j.Document.Action, model.PlainText(cmp.Or(j.Document.Input, j.Document.Query)))
 	if failure == "" {
 		return notify.Log(tx, model.OtherLogOf(j.OrgID), "", "", what+" was run"+orchestrate.AskedBy(tx))

@@ -219,7 +219,8 @@ func TestUpdateByAnotherActorDoesNotReachMoreHosts(t *testing.T) {
 	}
 	s.Do(s.create(`"cron": "* * * * *", "q": "name:h*", ` + restartNginx))
 	for _, patch := range []string{`{"description": "d"}`, `{"enabled": false}`, `{"enabled": true}`} {
-		if s.Do(byAdmin(patch)); s.job().Actor.Name != "ann" {
+		s.Do(byAdmin(patch))
+		if s.job().Actor.Name != "ann" {
 			t.Errorf("after %s the actor is %s", patch, s.job().Actor.Name)
 		}
 	}

@@ -75,7 +75,8 @@ func Check(tx *state.Tx, j *model.JobRow, w World) error {
 // handOver decides whose rights a job has after an edit by another than its actor. The editor's count only for work that the editor has
 // written, so nobody lends them by enabling a job. Error: Forbidden, unless the editor has the actor's rights or only disables the job.
 func (w World) handOver(tx *state.Tx, old, j *model.JobRow) error {
-	editor, rights := j.Actor, w.Compare(tx, j.OrgID, j.Actor, old.Actor)
+	editor := j.Actor
+	rights := w.Compare(tx, j.OrgID, j.Actor, old.Actor)
 	switch {
 	case onlyDisables(old.Document, j.Document):
 	case rights.Orphaned && !rights.Admin:

@@ -19,11 +19,13 @@ func TestSameNamesInTwoOrganizations(t *testing.T) {
 	w := rulestest.New(t)
 	other := w.OtherOrganization()
 	w.App(rulestest.WebApp)
-	mine, env := w.Org, w.Env
+	mine := w.Org
+	env := w.Env
 	h := w.Host("h1", "web")
 	w.Do(func(tx *state.Tx) error {
 		e, err := lookup.ByName[model.EnvironmentRow](tx, other, "Default")
-		w.Org, w.Env = other, e.ID
+		w.Org = other
+		w.Env = e.ID
 		return err
 	})
 	w.App(strings.Replace(rulestest.WebApp, `"value":80`, `"value":99`, 1))
@@ -42,7 +44,8 @@ func TestSameNamesInTwoOrganizations(t *testing.T) {
 	if w.Steps(theirs) == "" {
 		t.Error("their handlers did not run")
 	}
-	w.Org, w.Env = mine, env
+	w.Org = mine
+	w.Env = env
 	if got := w.Steps(h); got != "" {
 		t.Errorf("a setting of the other organization set off %s", got)
 	}
@@ -60,8 +63,10 @@ func TestObjectsAreFoundOnlyInTheirOrganization(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
 	app := w.App(rulestest.WebApp)
-	host, other := w.Host("h1", "web"), w.OtherOrganization()
-	context, view := w.Context(host, "web"), w.DB.Local()
+	host := w.Host("h1", "web")
+	other := w.OtherOrganization()
+	context := w.Context(host, "web")
+	view := w.DB.Local()
 	for name, find := range map[string]func(org string) error{
 		"host by id":   func(org string) error { return rulestest.Err(lookup.ByID[model.HostRow](view, org, host)) },
 		"host by name": func(org string) error { return rulestest.Err(lookup.HostByName(view, org, w.Env, "h1")) },
@@ -75,7 +80,9 @@ func TestObjectsAreFoundOnlyInTheirOrganization(t *testing.T) {
 			return lookup.OwnerExists(view, model.Owner{Level: context.Level, OrgID: org, ID: context.ID})
 		},
 	} {
-		if own, foreign := find(w.Org), find(other); own != nil || model.CodeOf(foreign) != model.NotFound {
+		own := find(w.Org)
+		foreign := find(other)
+		if own != nil || model.CodeOf(foreign) != model.NotFound {
 			t.Errorf("%s: %v in its organization, %v in another", name, own, foreign)
 		}
 	}

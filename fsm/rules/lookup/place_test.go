@@ -55,7 +55,9 @@ func TestPlaceOfDeletedRowIsFoundInTheEarlierState(t *testing.T) {
 		t.Errorf("the place is %+v, want %+v", got, want)
 	}
 	event := &state.Event{Kind: "host.updated", Org: w.Org, Object: host}
-	if was, is := lookup.EventPath(before, event), lookup.EventPath(after, event); !strings.HasSuffix(was, "/hosts/h1") || is != "/organizations/Demo" {
+	was := lookup.EventPath(before, event)
+	is := lookup.EventPath(after, event)
+	if !strings.HasSuffix(was, "/hosts/h1") || is != "/organizations/Demo" {
 		t.Errorf("an event without a path is at %q, and at %q after the deletion", was, is)
 	}
 }

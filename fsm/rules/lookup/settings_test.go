@@ -20,7 +20,11 @@ func TestSecretsAreShownAsAsked(t *testing.T) {
 	w.Set(o, model.Setting{Key: "own", Value: rulestest.Value(`"s3cret"`), Schema: rulestest.Value(`{"secret":true}`)})
 	w.Set(o, model.Setting{Key: "plain", Value: rulestest.Value("1")})
 	count := func(show lookup.Show) int { return len(lookup.Settings(w.DB.Local(), o, show)) }
-	if a, b, c, d := count(lookup.Show{}), count(lookup.Show{SecretOnly: true}), count(lookup.Show{NoSecret: true}), count(lookup.Show{Key: "own"}); a != 3 || b != 2 || c != 1 || d != 1 {
+	a := count(lookup.Show{})
+	b := count(lookup.Show{SecretOnly: true})
+	c := count(lookup.Show{NoSecret: true})
+	d := count(lookup.Show{Key: "own"})
+	if a != 3 || b != 2 || c != 1 || d != 1 {
 		t.Errorf("counts %d %d %d %d", a, b, c, d)
 	}
 	for _, s := range lookup.Settings(w.DB.Local(), o, lookup.Show{Obfuscate: true}) {

@@ -11,7 +11,8 @@ import (
 
 // WithTasks returns a copy of a change with its tasks, which are stored in its catalogs.
 func WithTasks(r state.Reader, c *model.Change) *model.Change {
-	out, total := *c, 0
+	out := *c
+	total := 0
 	for _, catalog := range c.Catalogs {
 		total += catalog.Tasks
 	}
@@ -19,7 +20,8 @@ func WithTasks(r state.Reader, c *model.Change) *model.Change {
 	for _, catalog := range c.Catalogs {
 		first := len(out.Tasks)
 		for i, t := range catalogTasks(r, c.OrgID, catalog) {
-			t.OrderNum, t.Status = first+i, model.TaskPending
+			t.OrderNum = first + i
+			t.Status = model.TaskPending
 			if len(t.Restart) > 0 {
 				t.Restart = slices.Clone(t.Restart)
 				for j := range t.Restart {

@@ -14,7 +14,8 @@ import (
 func URLPath(row state.Row, readers ...state.Reader) string {
 	table, key := row.Parent()
 	if work, ok := row.(*model.MachineWork); ok {
-		table, key = string(model.LevelOrganization), work.OrgID
+		table = string(model.LevelOrganization)
+		key = work.OrgID
 	}
 	if table == "" {
 		return urlPart(row, readers)

@@ -51,7 +51,8 @@ func Audit(tx *state.Tx, orgID string, rec model.AuditRecord) error {
 	case env != nil && rec.EnvID == "":
 		rec.EnvID = env.EnvID
 	case env == nil && host != nil && rec.HostID == "":
-		rec.EnvID, rec.HostID = host.EnvID, host.HostID
+		rec.EnvID = host.EnvID
+		rec.HostID = host.HostID
 	}
 	if strings.HasSuffix(rec.Object, "/settings") {
 		rec.Message += settingKeys(&rec)
@@ -146,7 +147,8 @@ type auditor struct {
 // change describes the change of a row. ok is false if users would see no difference.
 func (a *auditor) change(c state.Change) (out model.AuditChange, ok bool) {
 	out = model.AuditChange{Kind: c.Table, Action: "updated"}
-	before, after := c.Old, c.New
+	before := c.Old
+	after := c.New
 	if _, ok := c.Row.(*model.ApplicationRow); ok {
 		before, after = a.withPagedFiles(c)
 	}
@@ -157,17 +159,22 @@ func (a *auditor) change(c state.Change) (out model.AuditChange, ok bool) {
 	case after == nil:
 		out.Action = "deleted"
 	case deletes != nil && deletes.BeingDeleted():
-		out.Action, after = "deleted", nil
+		out.Action = "deleted"
+		after = nil
 	}
 	masked := c.Masked
 	if s, is := c.Row.(*model.SettingRow); is {
 		if a.secret(s) {
 			masked = []string{"value"}
 		}
-		out.Object, out.EnvID, out.HostID = strings.TrimPrefix(a.place.Path+"/settings/"+s.Name, "/"), a.place.EnvID, a.place.HostID
+		out.Object = strings.TrimPrefix(a.place.Path+"/settings/"+s.Name, "/")
+		out.EnvID = a.place.EnvID
+		out.HostID = a.place.HostID
 	} else {
 		at, _ := lookup.PlaceOf(c.Row, a.after, a.before)
-		out.Object, out.EnvID, out.HostID = at.Path, at.EnvID, at.HostID
+		out.Object = at.Path
+		out.EnvID = at.EnvID
+		out.HostID = at.HostID
 	}
 	if c.Audit == state.AuditName {
 		return out, true
@@ -176,14 +183,17 @@ func (a *auditor) change(c state.Change) (out model.AuditChange, ok bool) {
 	if !d.objects("", before, after) {
 		return out, false
 	}
-	out.Fields, out.Cut = d.fields, d.cut
+	out.Fields = d.fields
+	out.Cut = d.cut
 	return out, out.Action != "updated" || len(out.Fields) > 0
 }
 
 // secret reports whether the parameter of a setting is secret. It also sets the place of the owner.
 func (a *auditor) secret(s *model.SettingRow) bool {
 	if a.owner != s.Owner {
-		a.owner, a.schemas, a.place = s.Owner, nil, lookup.Place{}
+		a.owner = s.Owner
+		a.schemas = nil
+		a.place = lookup.Place{}
 		for _, r := range []state.Reader{a.after, a.before} {
 			if row, ok := state.GetRow(r, string(s.Owner.Level), s.Owner.ID); ok && s.Owner.Level != model.LevelOrganization {
 				a.place, _ = lookup.PlaceOf(row, a.after, a.before)

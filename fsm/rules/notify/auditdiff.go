@@ -64,7 +64,8 @@ func (d *differ) objects(path string, before, after json.RawMessage) bool {
 func (d *differ) fieldsOf(path string, b, a map[string]json.RawMessage) {
 	hidden := isSecretObject(b) || isSecretObject(a)
 	for _, key := range keysOf(b, a) {
-		before, after := b[key], a[key]
+		before := b[key]
+		after := a[key]
 		if path == "" && isServerField(key) || bytes.Equal(before, after) {
 			continue
 		}

@@ -20,7 +20,8 @@ func TestFloodOfOneActorDisplacesNoRecordsOfOthers(t *testing.T) {
 			return model.AuditRecord{Actor: fmt.Sprint("key ", n%200), Kind: model.ActorKey}
 		},
 	} {
-		w, keep := rulestest.New(t), notify.LogLimits{AuditBytes: 40 << 10, AuditAge: time.Hour}
+		w := rulestest.New(t)
+		keep := notify.LogLimits{AuditBytes: 40 << 10, AuditAge: time.Hour}
 		for round := range 20 {
 			w.Do(func(tx *state.Tx) error {
 				w.Must(notify.AuditRead(tx, "", model.AuditRecord{Actor: "ann", Kind: model.ActorUser, Object: fmt.Sprint(round)}))
@@ -35,10 +36,12 @@ func TestFloodOfOneActorDisplacesNoRecordsOfOthers(t *testing.T) {
 			w.Must(err)
 			w.Must(rulestest.Err(new(state.LogCompactor).Compact(t.Context(), w.DB, w.DB.Local(), keep.RetentionOf(w.DB.Local()))))
 		}
-		ann, others := 0, 0
+		ann := 0
+		others := 0
 		state.ReadLog(w.DB.Local(), model.AuditSite, state.LogRange{}, func(l state.LogRecord) bool {
 			rec, err := model.DecodeAudit(l.Data)
-			if w.Must(err); rec.Actor != "ann" {
+			w.Must(err)
+			if rec.Actor != "ann" {
 				others++
 			} else if rec.Object == fmt.Sprint(ann) && l.Seq == uint64(ann*401) {
 				ann++

@@ -29,7 +29,8 @@ func MachineEntry(tx *state.Tx, hostID string, e model.MachineEntry) error {
 		if !ok {
 			t = &model.MachineTimeline{HostID: hostID, OrgID: h.OrgID}
 		}
-		t.EnvID, t.Host = h.EnvID(), h.Name
+		t.EnvID = h.EnvID()
+		t.Host = h.Name
 	} else if !ok {
 		return nil
 	}
@@ -42,7 +43,8 @@ func MachineEntry(tx *state.Tx, hostID string, e model.MachineEntry) error {
 	}
 	e.Text = model.CutText(e.Text, maxEntryText)
 	if !mergeEntry(t.Entries, e) {
-		e.Number, e.Attempt = 1, max(e.Attempt, 1)
+		e.Number = 1
+		e.Attempt = max(e.Attempt, 1)
 		if n := len(t.Entries); n > 0 {
 			e.Number = t.Entries[n-1].Number + 1
 		}
@@ -72,14 +74,17 @@ func mergeEntry(entries []model.MachineEntry, e model.MachineEntry) bool {
 	current := &entries[at]
 	elapsed := max(e.Start.Sub(current.Start).Milliseconds(), 0)
 	if e.Result == model.StepRunning && e.Step != current.Step {
-		current.Result, current.Millis = model.StepDone, elapsed
+		current.Result = model.StepDone
+		current.Millis = elapsed
 		return false
 	}
-	current.Result, current.Attempt = e.Result, max(e.Attempt, current.Attempt)
+	current.Result = e.Result
+	current.Attempt = max(e.Attempt, current.Attempt)
 	if e.Result == model.StepRunning {
 		current.Text = e.Text
 	} else {
-		current.Text, current.Millis = cmp.Or(e.Text, current.Text), elapsed
+		current.Text = cmp.Or(e.Text, current.Text)
+		current.Millis = elapsed
 	}
 	return true
 }
@@ -88,7 +93,8 @@ func mergeEntry(entries []model.MachineEntry, e model.MachineEntry) bool {
 func latestEntries(entries []model.MachineEntry) []model.MachineEntry {
 	size := 0
 	for i, e := range slices.Backward(entries) {
-		if size += len(e.Text); size > maxTimelineText || len(entries)-i > maxEntries {
+		size += len(e.Text)
+		if size > maxTimelineText || len(entries)-i > maxEntries {
 			return entries[i+1:]
 		}
 	}

@@ -35,7 +35,9 @@ func mailOfToday(tx *state.Tx, orgID string) *model.MailRow {
 		row = &model.MailRow{OrgID: orgID, Secret: rand.Text()}
 	}
 	if today := tx.Now().UTC().Format(time.DateOnly); row.Day != today {
-		row.Day, row.Sent, row.Asked = today, 0, nil
+		row.Day = today
+		row.Sent = 0
+		row.Asked = nil
 	}
 	return row
 }
@@ -56,14 +58,16 @@ func BeginMailing(tx *state.Tx, orgID string, to model.ChannelTarget) (m Mailing
 		case slices.ContainsFunc(to.Codes, func(given string) bool { return hmac.Equal([]byte(given), []byte(code)) }):
 			m.Agreed = append(m.Agreed, address)
 		case !slices.Contains(row.Asked, code) && len(row.Asked) < maxAsked:
-			m.Ask, row.Asked = append(m.Ask, Consent{address, code}), append(row.Asked, code)
+			m.Ask = append(m.Ask, Consent{address, code})
+			row.Asked = append(row.Asked, code)
 		}
 	}
 	quota := model.DefaultQuota()
 	if own, ok := state.Get[model.QuotaRow](tx, orgID); ok {
 		quota = own.Quota
 	}
-	if row.Sent += m.Count(); row.Sent > quota.MailsPerDay {
+	row.Sent += m.Count()
+	if row.Sent > quota.MailsPerDay {
 		return Mailing{}, model.Errorf(model.Conflict, "the organization's quota for mailsPerDay is %d, and is used up until midnight UTC: ask an administrator of the site to raise it", quota.MailsPerDay)
 	}
 	return m, state.Put(tx, row)

@@ -52,7 +52,9 @@ func (m *Message) OrgID() string { return m.Deliveries[0].OrgID }
 // sent to it at once. Those to webhooks and channels that work come first, then new ones, then the oldest. orphaned lists deliveries
 // without a target. The messages of suspended organizations wait.
 func DueMessages(r state.Reader) (due []Message, orphaned []string, next time.Duration) {
-	waiting, targets, longest := map[string][]*model.Delivery{}, map[string]*Message{}, slices.Max(retries())
+	waiting := map[string][]*model.Delivery{}
+	targets := map[string]*Message{}
+	longest := slices.Max(retries())
 	for _, d := range state.List[model.Delivery](r, model.AllDeliveries) {
 		to, known := targets[d.HookID]
 		if !known {
@@ -86,7 +88,8 @@ func DueMessages(r state.Reader) (due []Message, orphaned []string, next time.Du
 		}
 		slices.SortFunc(all, byUrgency)
 		for _, d := range all[:min(len(all), MaxPerWebhook)] {
-			m.ID, m.Deliveries = d.ID, []model.Delivery{*d}
+			m.ID = d.ID
+			m.Deliveries = []model.Delivery{*d}
 			due = append(due, m)
 		}
 	}
@@ -172,7 +175,10 @@ func RecordAttempt(tx *state.Tx, m *Message, rec model.DeliveryRecord, jitter fl
 	if d == nil {
 		return nil
 	}
-	rec.ID, rec.Kind, rec.Object, rec.Attempt = m.ID, d.Kind, d.Object, d.Attempts
+	rec.ID = m.ID
+	rec.Kind = d.Kind
+	rec.Object = d.Object
+	rec.Attempt = d.Attempts
 	if m.Channel != nil {
 		rec.Object = fmt.Sprintf("%d notice(s)", len(m.Deliveries))
 	}

@@ -111,17 +111,21 @@ func EnqueueEvents(tx *state.Tx, v *state.View) (more, lost bool, err error) {
 	hooks := hooksOf(tx)
 	after := state.Version{Index: mark.Index, Pos: mark.Pos}
 	if mark.Epoch != v.Epoch() {
-		lost, after = len(hooks) > 0, state.EventsStart(v)
+		lost = len(hooks) > 0
+		after = state.EventsStart(v)
 	}
 	if len(hooks) == 0 { // no webhook wants events, so skip them
 		end := state.EventsEnd(v)
 		if mark.Epoch == v.Epoch() && end.Index-mark.Index < 20*markEvery {
 			return false, false, nil
 		}
-		mark.Epoch, mark.Index, mark.Pos = v.Epoch(), end.Index, end.Pos
+		mark.Epoch = v.Epoch()
+		mark.Index = end.Index
+		mark.Pos = end.Pos
 		return false, false, state.Put(tx, mark)
 	}
-	enqueued, queues := 0, queues{hooks: hooks, wanting: map[[2]string][]*model.WebhookRow{}, waiting: map[string]int{}}
+	enqueued := 0
+	queues := queues{hooks: hooks, wanting: map[[2]string][]*model.WebhookRow{}, waiting: map[string]int{}}
 	match := func(e *state.Event) bool { return len(queues.wantedBy(e)) > 0 }
 	found, next, err := state.Events(v, after, eventsAtOnce, match)
 	if model.CodeOf(err) == model.Gone {
@@ -139,7 +143,8 @@ func EnqueueEvents(tx *state.Tx, v *state.View) (more, lost bool, err error) {
 	more = len(found) == eventsAtOnce
 	for i := range found {
 		if i > 0 && tx.Size() > maxEnqueued {
-			next, more = found[i-1].Version, true
+			next = found[i-1].Version
+			more = true
 			break
 		}
 		n, err := queues.add(tx, v.Epoch(), &found[i])
@@ -152,7 +157,9 @@ func EnqueueEvents(tx *state.Tx, v *state.View) (more, lost bool, err error) {
 	if enqueued == 0 && !more && !lost && mark.Epoch == v.Epoch() && next.Index-mark.Index < markEvery {
 		return false, false, nil
 	}
-	mark.Epoch, mark.Index, mark.Pos = v.Epoch(), next.Index, next.Pos
+	mark.Epoch = v.Epoch()
+	mark.Index = next.Index
+	mark.Pos = next.Pos
 	return more, lost, state.Put(tx, mark)
 }
 
@@ -175,8 +182,9 @@ func logLostEvents(tx *state.Tx, hooks map[string][]*model.WebhookRow) error {
 	}
 	slices.Sort(orgs)
 	for _, org := range orgs {
-		if err := Log(tx, model.NotificationLogOf(org), "", "",
-			"webhooks: events were dropped before they could be sent, because there were too many or the cluster was restored: read the objects again"); err != nil {
+		err := Log(tx, model.NotificationLogOf(org), "", "",
+			"webhooks: events were dropped before they could be sent, because there were too many or the cluster was restored: read the objects again")
+		if err != nil {
 			return err
 		}
 	}

@@ -90,7 +90,10 @@ func checkCanReport(r state.Reader, h *model.HostRow) error {
 
 // finishWithoutAgent ends the provisioning of an agentless machine, which runs and has reported done.
 func finishWithoutAgent(tx *state.Tx, w *model.MachineWork, i *model.InstanceRow) error {
-	i.Provisioning, i.State, i.Error, i.Gone = false, model.InstanceRunning, "", false
+	i.Provisioning = false
+	i.State = model.InstanceRunning
+	i.Error = ""
+	i.Gone = false
 	i.Version++
 	if err := state.Put(tx, i); err != nil {
 		return err

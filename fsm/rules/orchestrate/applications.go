@@ -73,7 +73,8 @@ func updateApplication(tx *state.Tx, orgID, appID string, patch []byte, t Trigge
 		}
 		doc.ClearServerFields()
 		if !parts {
-			doc.Files, doc.Parameters = was.Files, was.Parameters
+			doc.Files = was.Files
+			doc.Parameters = was.Parameters
 		} else if err := carryParts(tx, a, &doc); err != nil {
 			return err
 		}
@@ -86,7 +87,8 @@ func updateApplication(tx *state.Tx, orgID, appID string, patch []byte, t Trigge
 			}
 		}
 		a.Manifests = keptManifests(a, &doc)
-		a.Name, a.Document = doc.Name, doc
+		a.Name = doc.Name
+		a.Document = doc
 		if err := checkTrees(tx, a); err != nil {
 			return err
 		}
@@ -133,7 +135,8 @@ func DeleteApplication(tx *state.Tx, orgID, appID string) error {
 		return err
 	}
 	var hosts []string
-	site, later := collectedBy(tx), false
+	site := collectedBy(tx)
+	later := false
 	for _, c := range state.List[model.ContextRow](tx, model.ContextsOfApplication(appID)) {
 		if site.active && c.ByRole && len(state.Keys[model.DeferredPlan](tx, model.DeferredPlansOf(orgID))) > 0 {
 			later = true // no role gives it, or checkNoRoleGives refuses

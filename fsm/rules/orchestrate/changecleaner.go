@@ -61,7 +61,8 @@ func (u *ChangeCleaner) now(leader time.Time) time.Time {
 			u.jumped += ahead
 		}
 	}
-	u.last, u.ours = leader, ours
+	u.last = leader
+	u.ours = ours
 	return leader.Add(-u.jumped)
 }
 
@@ -171,7 +172,9 @@ func (u *ChangeCleaner) DeleteOld(ctx context.Context) (dropped int, err error) 
 	rows := 0
 	flush := func() error {
 		n, err := u.deleteChanges(ctx, batch)
-		dropped, batch, rows = dropped+n, nil, 0
+		dropped = dropped + n
+		batch = nil
+		rows = 0
 		return err
 	}
 	for _, orgID := range state.Keys[model.OrganizationRow](view, model.AllOrganizations) {
@@ -186,7 +189,8 @@ func (u *ChangeCleaner) DeleteOld(ctx context.Context) (dropped int, err error) 
 						return dropped, err
 					}
 				}
-				batch, rows = append(batch, part), rows+len(part.ids)+1
+				batch = append(batch, part)
+				rows = rows + len(part.ids) + 1
 			}
 		}
 	}
@@ -241,7 +245,10 @@ func (u *ChangeCleaner) deletable(r state.Reader, hostID string, before time.Tim
 		return nil, nil
 	}
 	var due []string
-	num, oldest, left := counter.Oldest, counter.Next, 0 // left counts the processed changes from num on, once failed is set
+	// left counts the processed changes from num on, once failed is set
+	num := counter.Oldest
+	oldest := counter.Next
+	left := 0
 	for ; counter.Next-num > alwaysKept; num++ {
 		c, ok := state.Find[model.Change](r, model.ChangeNumbered(hostID, num))
 		if !ok {
@@ -261,7 +268,8 @@ func (u *ChangeCleaner) deletable(r state.Reader, hostID string, before time.Tim
 		if left <= alwaysKept || left <= u.kept.Max && !c.Created.Before(before) {
 			break
 		}
-		if left--; failed[c.ID] {
+		left--
+		if failed[c.ID] {
 			oldest = min(oldest, num)
 		} else {
 			due = append(due, c.ID)
@@ -270,7 +278,8 @@ func (u *ChangeCleaner) deletable(r state.Reader, hostID string, before time.Tim
 	for ids := range slices.Chunk(due, deleteBatch) {
 		parts = append(parts, oldChanges{hostID: hostID, ids: ids})
 	}
-	if oldest = min(oldest, num); len(due) == 0 {
+	oldest = min(oldest, num)
+	if len(due) == 0 {
 		failed = nil
 	}
 	if oldest > counter.Oldest {

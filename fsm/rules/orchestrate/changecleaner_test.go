@@ -32,7 +32,8 @@ func newCleanerWorld(t *testing.T, kept orchestrate.ChangeRetention) *cleanerWor
 }
 
 func (u *cleanerWorld) pass(d time.Duration) {
-	u.leader, u.ours = u.leader.Add(d), u.ours.Add(d)
+	u.leader = u.leader.Add(d)
+	u.ours = u.ours.Add(d)
 }
 
 // member enrolls an agent and returns its host.
@@ -90,8 +91,10 @@ func (u *cleanerWorld) change(id string) *model.Change {
 func TestChangesOfHostsThatStayAwayExpire(t *testing.T) {
 	t.Parallel()
 	u := newCleanerWorld(t, orchestrate.ChangeRetention{Expiry: time.Hour, Age: 24 * time.Hour, Max: 100})
-	away, there := u.member("a1", "gone", false), u.member("a2", "here", true)
-	gone, here := u.queue(away, 12), u.queue(there, 2)
+	away := u.member("a1", "gone", false)
+	there := u.member("a2", "here", true)
+	gone := u.queue(away, 12)
+	here := u.queue(there, 2)
 	var order *model.Order
 	u.Do(func(tx *state.Tx) (err error) {
 		order, _, err = agents.NextOrder(tx, away, "o1", 1, 24*time.Hour)

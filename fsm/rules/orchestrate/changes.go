@@ -119,7 +119,8 @@ func Changes(r state.Reader, orgID, hostID string, f ChangeFilter, see plan.See)
 			view = abridgedView
 		}
 		v := view(r, h, first, c, see)
-		out, tasks = append(out, v), tasks+len(v.Tasks)
+		out = append(out, v)
+		tasks = tasks + len(v.Tasks)
 	}
 	slices.Reverse(out)
 	return out, nil
@@ -129,11 +130,14 @@ func Changes(r state.Reader, orgID, hostID string, f ChangeFilter, see plan.See)
 func abridgedView(r state.Reader, h *model.HostRow, first, c *model.Change, see plan.See) model.ChangeView {
 	row := *c
 	if c.Done && !c.Failed() { // its catalogs need not be read
-		row.Catalogs, row.Outcomes, row.Results = nil, "", nil
+		row.Catalogs = nil
+		row.Outcomes = ""
+		row.Results = nil
 	}
 	v := changeView(r, h, first, &row, see)
 	all := v.Tasks
-	v.Tasks, v.Abridged = []model.TaskView{}, true
+	v.Tasks = []model.TaskView{}
+	v.Abridged = true
 	for _, status := range []model.TaskStatus{model.TaskError, model.TaskPending} {
 		if i := slices.IndexFunc(all, func(t model.TaskView) bool { return t.Status == status }); i >= 0 {
 			v.Tasks = append(v.Tasks, all[i])
@@ -170,13 +174,16 @@ func changeView(r state.Reader, h *model.HostRow, first, c *model.Change, see pl
 		if t.Status != model.TaskPending {
 			continue
 		}
-		if v.Tasks[i].Waiting = behind; behind == "" {
-			v.Tasks[i].Waiting, behind = v.Waiting, fmt.Sprintf("behind task %d", t.OrderNum)
+		v.Tasks[i].Waiting = behind
+		if behind == "" {
+			v.Tasks[i].Waiting = v.Waiting
+			behind = fmt.Sprintf("behind task %d", t.OrderNum)
 		}
 	}
 	for _, t := range c.Times {
 		if t.Task < len(v.Tasks) && see.Secrets(c.Secrets) { // times tell which files changed
-			v.Tasks[t.Task].Started, v.Tasks[t.Task].Ended = model.FormatTime(time.UnixMilli(t.Started)), model.FormatTime(time.UnixMilli(t.Ended))
+			v.Tasks[t.Task].Started = model.FormatTime(time.UnixMilli(t.Started))
+			v.Tasks[t.Task].Ended = model.FormatTime(time.UnixMilli(t.Ended))
 		}
 	}
 	return v
@@ -333,7 +340,8 @@ func markResolved(tx *state.Tx, hostID string, failed ...string) error {
 			t := &c.Tasks[k]
 			what, part := plan.Subject(t)
 			if _, counts := left[[2]string{what, part}]; t.Status == model.TaskError && !t.Resolved && !counts {
-				t.Resolved, noted = true, true
+				t.Resolved = true
+				noted = true
 			}
 		}
 		if !noted {

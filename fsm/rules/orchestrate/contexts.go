@@ -137,7 +137,8 @@ func UpdateContext(tx *state.Tx, orgID, hostID, appName string, patch []byte, t 
 		return nil, err
 	}
 	ctx, _ := state.Edit[model.ContextRow](tx, found.ID)
-	ctx.Enabled, ctx.Services = doc.Enabled, doc.Services
+	ctx.Enabled = doc.Enabled
+	ctx.Services = doc.Services
 	ctx.Version++
 	if err := state.Put(tx, ctx); err != nil {
 		return nil, err
@@ -172,7 +173,8 @@ func UninstallApplication(tx *state.Tx, orgID, hostID, appName string, t Trigger
 
 func uninstall(tx *state.Tx, ctx *model.ContextRow, t Trigger) error {
 	hostID := ctx.HostID
-	draft, owner := plan.Uninstall(tx, ctx, t.Handlers, t.Purge), lookup.OwnerOf(ctx)
+	draft := plan.Uninstall(tx, ctx, t.Handlers, t.Purge)
+	owner := lookup.OwnerOf(ctx)
 	return withLinkHandlers(tx, owner, nil, func() error {
 		for _, c := range state.List[model.ComplianceRow](tx, model.ComplianceOf(hostID)) {
 			if c.AppID != ctx.AppID {

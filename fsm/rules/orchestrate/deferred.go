@@ -30,12 +30,14 @@ func deferPlan(tx *state.Tx, p model.DeferredPlan) error {
 	}
 	p.Sequence, p.Created, p.Actor, p.Hosts = counter.Last, tx.Now(), tx.Actor(), affectedHosts(tx, &p)
 	// As a list, the undo keeps the contents that the previous row of an application needs.
-	if p.Undo = undo; len(undo) > maxUndo || undo != nil && len(state.Changed[model.ApplicationRow](tx)) > 0 {
+	p.Undo = undo
+	if len(undo) > maxUndo || undo != nil && len(state.Changed[model.ApplicationRow](tx)) > 0 {
 		digest, err := state.PutList(tx, p.OrgID, undo)
 		if err != nil {
 			return err
 		}
-		p.Undo, p.Content = nil, digest
+		p.Undo = nil
+		p.Content = digest
 	}
 	return state.Put(tx, &p)
 }
@@ -140,7 +142,9 @@ func runningRolePlan(tx *state.Tx) *rolePlan {
 // failedDraft returns a draft whose only task fails with the reason why the change could not be planned.
 func failedDraft(d plan.Draft, err error) plan.Draft {
 	t := model.Task{Description: d.Description, Status: model.TaskPending, Verb: plan.VerbApply, Fail: agents.Truncate(err.Error(), agents.MaxError)}
-	t.Collection, t.Resource, t.Origin = d.Tasks[0].Collection, d.Tasks[0].Resource, d.Tasks[0].Origin
+	t.Collection = d.Tasks[0].Collection
+	t.Resource = d.Tasks[0].Resource
+	t.Origin = d.Tasks[0].Origin
 	t.Secret = len(d.Secrets) > 0
 	return plan.Draft{Description: d.Description, Tasks: []model.Task{t}, Secrets: d.Secrets}
 }

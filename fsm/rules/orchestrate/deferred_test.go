@@ -85,7 +85,8 @@ func TestALargeSettingIsAnsweredAtOnceAndPlannedAfterwards(t *testing.T) {
 		if s := w.Steps(h); s != "" {
 			t.Fatalf("planned at once: %s", s)
 		}
-		coming, st := document.UpcomingChanges(w.DB.Local(), w.Org, h), document.HostState(w.DB.Local(), h)
+		coming := document.UpcomingChanges(w.DB.Local(), w.Org, h)
+		st := document.HostState(w.DB.Local(), h)
 		if len(coming) != 1 || coming[0].Description != "Run handlers: port changed" || st != model.HostUpdating {
 			t.Errorf("host %s: %+v, %s", h, coming, st)
 		}
@@ -236,7 +237,8 @@ type fencedStore struct {
 }
 
 func (s *fencedStore) Update(ctx context.Context, fn func(tx *state.Tx) error) error {
-	if s.left--; s.left < 0 {
+	s.left--
+	if s.left < 0 {
 		return state.ErrFenced
 	}
 	return s.Store.Update(ctx, fn)

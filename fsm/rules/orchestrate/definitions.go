@@ -56,26 +56,42 @@ func (k StoredType[T, D, P]) CreateJSON(tx *state.Tx, orgID, ownerID string, bod
 // Webhooks returns the type of webhooks.
 func Webhooks() StoredType[model.WebhookRow, model.Webhook, *model.WebhookRow] {
 	return StoredType[model.WebhookRow, model.Webhook, *model.WebhookRow]{
-		doc:      func(r *model.WebhookRow) *model.Webhook { return &r.Document },
-		name:     func(d *model.Webhook) string { return d.Name },
-		clean:    func(d *model.Webhook) { d.UUID, d.Version, d.Organization = "", 0, ""; d.Normalize() },
+		doc:  func(r *model.WebhookRow) *model.Webhook { return &r.Document },
+		name: func(d *model.Webhook) string { return d.Name },
+		clean: func(d *model.Webhook) {
+			d.UUID = ""
+			d.Version = 0
+			d.Organization = ""
+			d.Normalize()
+		},
 		validate: (*model.Webhook).Validate,
 		mask: func(d *model.Webhook) {
-			d.Token, d.Headers, d.Parameters = masked(d.Token), maskedPairs(d.Headers), maskedPairs(d.Parameters)
+			d.Token = masked(d.Token)
+			d.Headers = maskedPairs(d.Headers)
+			d.Parameters = maskedPairs(d.Parameters)
 			d.SigningSecret = masked(d.SigningSecret)
 		},
-		restore:  restoreWebhook,
-		describe: func(d *model.Webhook, id, org string, v int) { d.UUID, d.Organization, d.Version = id, org, v },
-		prepare:  notify.PrepareWebhook,
+		restore: restoreWebhook,
+		describe: func(d *model.Webhook, id, org string, v int) {
+			d.UUID = id
+			d.Organization = org
+			d.Version = v
+		},
+		prepare: notify.PrepareWebhook,
 	}
 }
 
 // NotificationChannels returns the type of notification channels.
 func NotificationChannels() StoredType[model.NotificationRow, model.NotificationChannel, *model.NotificationRow] {
 	return StoredType[model.NotificationRow, model.NotificationChannel, *model.NotificationRow]{
-		doc:      func(r *model.NotificationRow) *model.NotificationChannel { return &r.Document },
-		name:     func(d *model.NotificationChannel) string { return d.Name },
-		clean:    func(d *model.NotificationChannel) { d.UUID, d.Version, d.Organization = "", 0, ""; d.Normalize() },
+		doc:  func(r *model.NotificationRow) *model.NotificationChannel { return &r.Document },
+		name: func(d *model.NotificationChannel) string { return d.Name },
+		clean: func(d *model.NotificationChannel) {
+			d.UUID = ""
+			d.Version = 0
+			d.Organization = ""
+			d.Normalize()
+		},
 		validate: (*model.NotificationChannel).Validate,
 		mask:     func(d *model.NotificationChannel) { d.Value = masked(d.Value) },
 		restore: func(was, is *model.NotificationChannel, _ patchRequest) error {
@@ -83,7 +99,9 @@ func NotificationChannels() StoredType[model.NotificationRow, model.Notification
 			return nil
 		},
 		describe: func(d *model.NotificationChannel, id, org string, v int) {
-			d.UUID, d.Organization, d.Version = id, org, v
+			d.UUID = id
+			d.Organization = org
+			d.Version = v
 		},
 		prepare: notify.PrepareChannel,
 	}
@@ -92,25 +110,35 @@ func NotificationChannels() StoredType[model.NotificationRow, model.Notification
 // RpmModules returns the type of RPM modules.
 func RpmModules() StoredType[model.RpmModuleRow, model.RpmModule, *model.RpmModuleRow] {
 	return StoredType[model.RpmModuleRow, model.RpmModule, *model.RpmModuleRow]{
-		doc:      func(r *model.RpmModuleRow) *model.RpmModule { return &r.Document },
-		name:     func(d *model.RpmModule) string { return d.Name },
-		clean:    func(d *model.RpmModule) { d.UUID, d.Version = "", 0 },
+		doc:  func(r *model.RpmModuleRow) *model.RpmModule { return &r.Document },
+		name: func(d *model.RpmModule) string { return d.Name },
+		clean: func(d *model.RpmModule) {
+			d.UUID = ""
+			d.Version = 0
+		},
 		validate: (*model.RpmModule).Validate,
 		mask:     func(*model.RpmModule) {},
 		restore:  func(_, _ *model.RpmModule, _ patchRequest) error { return nil },
-		describe: func(d *model.RpmModule, id, _ string, v int) { d.UUID, d.Version = id, v },
+		describe: func(d *model.RpmModule, id, _ string, v int) {
+			d.UUID = id
+			d.Version = v
+		},
 	}
 }
 
 // Gits returns the type of git repositories.
 func Gits() StoredType[model.GitRow, model.Git, *model.GitRow] {
 	return StoredType[model.GitRow, model.Git, *model.GitRow]{
-		doc:      func(r *model.GitRow) *model.Git { return &r.Document },
-		name:     func(d *model.Git) string { return d.Name },
-		clean:    func(d *model.Git) { d.UUID, d.Version = "", 0 },
+		doc:  func(r *model.GitRow) *model.Git { return &r.Document },
+		name: func(d *model.Git) string { return d.Name },
+		clean: func(d *model.Git) {
+			d.UUID = ""
+			d.Version = 0
+		},
 		validate: (*model.Git).Validate,
 		mask: func(d *model.Git) {
-			d.Token, d.Endpoint = masked(d.Token), model.MaskedAddresses(d.Endpoint, lookup.MaskText)
+			d.Token = masked(d.Token)
+			d.Endpoint = model.MaskedAddresses(d.Endpoint, lookup.MaskText)
 		},
 		restore: func(was, is *model.Git, p patchRequest) error {
 			if is.Endpoint == model.MaskedAddresses(was.Endpoint, lookup.MaskText) {
@@ -122,7 +150,10 @@ func Gits() StoredType[model.GitRow, model.Git, *model.GitRow] {
 			is.Token = unmask(was.Token, is.Token)
 			return nil
 		},
-		describe: func(d *model.Git, id, _ string, v int) { d.UUID, d.Version = id, v },
+		describe: func(d *model.Git, id, _ string, v int) {
+			d.UUID = id
+			d.Version = v
+		},
 	}
 }
 
@@ -163,7 +194,8 @@ func unmaskPairs(was, is []model.Pair) (any bool, err error) {
 			if !is[i].Hidden() {
 				return false, model.Errorf(model.Invalid, "%q is secret: give its value, or another, to make it public", w.Name)
 			}
-			is[i].Value, any = w.Value, true
+			is[i].Value = w.Value
+			any = true
 		}
 	}
 	return any, nil
@@ -216,7 +248,14 @@ func restoreWebhook(was, is *model.Webhook, p patchRequest) error {
 
 // requestOf returns all that decides what a webhook sends and what is read from the response. It names the fields that do not, so a new one counts.
 func requestOf(w model.Webhook) []byte {
-	w.UUID, w.Version, w.Organization, w.Name, w.Description, w.Paused, w.Token, w.SigningSecret = "", 0, "", "", "", false, "", ""
+	w.UUID = ""
+	w.Version = 0
+	w.Organization = ""
+	w.Name = ""
+	w.Description = ""
+	w.Paused = false
+	w.Token = ""
+	w.SigningSecret = ""
 	w.Normalize()
 	return model.ToJSON(w)
 }
@@ -250,7 +289,8 @@ func (k StoredType[T, D, P]) List(r state.Reader, orgID, ownerID string, secret 
 }
 
 func (k StoredType[T, D, P]) shown(r state.Reader, row *T, secret bool) D {
-	base, doc := P(row).Base(), *k.doc(row)
+	base := P(row).Base()
+	doc := *k.doc(row)
 	k.describe(&doc, base.ID, lookup.OrganizationName(r, base.OrgID), base.Version)
 	if !secret {
 		k.mask(&doc)
@@ -372,7 +412,9 @@ func (k StoredType[T, D, P]) copyAll(tx *state.Tx, from, to string) error {
 			continue
 		}
 		base := P(row).Base()
-		base.ID, base.OwnerID, base.Version = model.NewID(), to, 1
+		base.ID = model.NewID()
+		base.OwnerID = to
+		base.Version = 1
 		if err := state.Put[T, P](tx, row); err != nil {
 			return err
 		}

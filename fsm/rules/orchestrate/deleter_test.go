@@ -47,7 +47,8 @@ func TestNoInstanceInADeletedEnvironment(t *testing.T) {
 				adopt := func(name string) func(tx *state.Tx) error {
 					return func(tx *state.Tx) error { _, err := orchestrate.AdoptHost(tx, w.Org, w.Env, name); return err }
 				}
-				mark, concurrent := leave(w)[kind], true
+				mark := leave(w)[kind]
+				concurrent := true
 				w.DB.BeforeCommit(func(*state.Commit) {
 					if concurrent {
 						concurrent = false
@@ -116,12 +117,13 @@ func TestLargeDeletionsFitTheirCommits(t *testing.T) {
 	if commits < 5 {
 		t.Errorf("all went in %d commits", commits)
 	}
-	if err := state.Rows(w.DB.Local(), func(r state.RawRow) error {
+	err := state.Rows(w.DB.Local(), func(r state.RawRow) error {
 		if !strings.HasPrefix(r.Table, "_") && r.Table != "usage" {
 			t.Errorf("left is %s %s", r.Table, r.Key)
 		}
 		return nil
-	}); err != nil {
+	})
+	if err != nil {
 		t.Fatal(err)
 	}
 }

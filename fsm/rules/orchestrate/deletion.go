@@ -68,7 +68,9 @@ func dependentsByTable() map[string][]dependents {
 		add(false, hook.Table(), &model.Delivery{})
 		add(true, hook.Table(), &model.WebhookHealth{})
 	}
-	host, org, deferred := string(model.LevelHost), string(model.LevelOrganization), &model.DeferredPlan{}
+	host := string(model.LevelHost)
+	org := string(model.LevelOrganization)
+	deferred := &model.DeferredPlan{}
 	add(true, (*model.ApplicationKeyRow)(nil).Table(), &model.LastUseRow{})
 	add(false, host, &model.Change{}, &model.FileLinkRow{})
 	add(true, host, &model.ChangeCounter{})
@@ -140,7 +142,8 @@ func (d *deletion) rows(table, rng string) {
 		if d.stopped() || history && d.past > maxPastRows {
 			return
 		}
-		if d.row(table, key); history {
+		d.row(table, key)
+		if history {
 			d.past++
 		}
 	}

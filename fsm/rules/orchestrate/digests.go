@@ -28,7 +28,8 @@ func DigestHosts(ctx context.Context, tx *state.Tx) (Digests, error) {
 	if err != nil {
 		return nil, err
 	}
-	out, others := Digests{}, removalsAndMachineWork(tx)
+	out := Digests{}
+	others := removalsAndMachineWork(tx)
 	for _, id := range ids {
 		delete(others, id)
 	}
@@ -61,7 +62,9 @@ func DigestHost(tx *state.Tx, hostID string) (string, error) {
 
 // addDigests adds those of the hosts that get something.
 func addDigests(tx *state.Tx, ids []string, out Digests) error {
-	changes, machines, other := changesOfWrite(tx), newMachines(tx), removalsAndMachineWork(tx)
+	changes := changesOfWrite(tx)
+	machines := newMachines(tx)
+	other := removalsAndMachineWork(tx)
 	for _, id := range ids {
 		var tasks []model.Task
 		var files []string
@@ -143,9 +146,14 @@ func repeatable(tx *state.Tx, h *model.HostRow, tasks []model.Task) []model.Task
 			if inputs == "" { // the write uninstalls it
 				inputs = plan.InputsDigest(tx.Before(), h, &t)
 			}
-			t.Inputs, t.Content, t.Want, t.Watch, t.Fail = inputs, "", nil, nil, ""
+			t.Inputs = inputs
+			t.Content = ""
+			t.Want = nil
+			t.Watch = nil
+			t.Fail = ""
 		}
-		t.AppID, t.Restart = "", nil
+		t.AppID = ""
+		t.Restart = nil
 		tasks[i] = t
 	}
 	slices.SortStableFunc(tasks, func(a, b model.Task) int { return cmp.Compare(a.Origin.Application, b.Origin.Application) })

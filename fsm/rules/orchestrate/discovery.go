@@ -46,13 +46,16 @@ func (c *Candidate) Trim() error {
 	if err := checkRequestedName(c.Name); err != nil {
 		return err
 	}
-	left, facts := maxCandidateBytes, map[string]string{}
+	left := maxCandidateBytes
+	facts := map[string]string{}
 	for _, p := range properties(c.Facts) {
 		if size := len(p.Key) + len(p.Value); size <= left {
-			facts[p.Key], left = p.Value, left-size
+			facts[p.Key] = p.Value
+			left = left - size
 		}
 	}
-	if c.Facts = facts; len(c.Inventory) > left {
+	c.Facts = facts
+	if len(c.Inventory) > left {
 		c.Inventory = nil // the agent is asked for it when it is connected
 	}
 	return nil
@@ -110,7 +113,10 @@ func StartDiscovery(tx *state.Tx, env *model.EnvironmentRow, name, tokenID strin
 	if other, ok := DiscoveryOfToken(tx, tokenID); ok && other.On() {
 		return model.Errorf(model.Conflict, "machines that ask for %q reach an environment that had this name before: turn discovery off there, or choose another name", name)
 	}
-	d.Name, d.TokenID, d.PublicKey, d.Closed = name, tokenID, key, time.Time{}
+	d.Name = name
+	d.TokenID = tokenID
+	d.PublicKey = key
+	d.Closed = time.Time{}
 	return state.Put(tx, d)
 }
 
@@ -120,7 +126,8 @@ func StopDiscovery(tx *state.Tx, envID string) error {
 	if !ok || !d.On() {
 		return nil
 	}
-	d.Closed, d.AutoAccept = tx.Now(), nil
+	d.Closed = tx.Now()
+	d.AutoAccept = nil
 	return state.Put(tx, d)
 }
 

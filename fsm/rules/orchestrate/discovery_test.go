@@ -50,7 +50,8 @@ func TestCandidateKeepsOnlySmallAndValidFacts(t *testing.T) {
 	if err := c.Trim(); err != nil || c.Facts["os"] != "debian" || len(c.Facts) != 5 || c.Inventory != nil {
 		t.Errorf("%d facts and %d bytes of inventory are left: %v", len(c.Facts), len(c.Inventory), err)
 	}
-	if c.Name = "a\x1b[2J"; model.CodeOf(c.Trim()) != model.Invalid {
+	c.Name = "a\x1b[2J"
+	if model.CodeOf(c.Trim()) != model.Invalid {
 		t.Error("a name with control characters is valid")
 	}
 }

@@ -82,7 +82,8 @@ func CloneDistribution(tx *state.Tx, orgID, id, name string) (*model.Distributio
 		return nil, err
 	}
 	doc := from.Document
-	doc.Name, doc.Settings = name, lookup.OwnSettings(tx, lookup.OwnerOf(from))
+	doc.Name = name
+	doc.Settings = lookup.OwnSettings(tx, lookup.OwnerOf(from))
 	to, err := CreateDistribution(tx, orgID, doc, "")
 	if err != nil {
 		return nil, err

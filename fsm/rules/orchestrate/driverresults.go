@@ -83,8 +83,11 @@ func RecordProgress(tx *state.Tx, instanceID, mark string, steps []model.Machine
 		return nil
 	}
 	for _, e := range steps {
-		e.Instance, e.Result, e.Text = instanceID, model.StepRunning, model.PlainText(e.Text)
-		w.Stage, w.Progress = e.Step, e.Text
+		e.Instance = instanceID
+		e.Result = model.StepRunning
+		e.Text = model.PlainText(e.Text)
+		w.Stage = e.Step
+		w.Progress = e.Text
 		if e.Step == stageInstall && w.Since.IsZero() {
 			w.Since = tx.Now()
 		}
@@ -115,7 +118,8 @@ func RecordDriverResult(tx *state.Tx, instanceID, mark string, a DriverResult) e
 	}
 	i := instanceOfWork(tx, w)
 	if i != nil {
-		i.Handle, i.Seeded = cmp.Or(a.Handle, i.Handle), i.Seeded || a.Seeded
+		i.Handle = cmp.Or(a.Handle, i.Handle)
+		i.Seeded = i.Seeded || a.Seeded
 		if a.Addresses != nil { // they change only with the handle
 			i.Addresses = a.Addresses
 		}
@@ -140,7 +144,8 @@ func RecordDriverResult(tx *state.Tx, instanceID, mark string, a DriverResult) e
 	case w.Do == model.ActionImage:
 		return finishImage(tx, w, i, a.Image)
 	}
-	i.State, i.Reason = a.State, ""
+	i.State = a.State
+	i.Reason = ""
 	return finishWork(tx, w, i, string(w.Do)+" is done, it is "+string(a.State))
 }
 
@@ -159,7 +164,11 @@ func continueWork(tx *state.Tx, w *model.MachineWork, i *model.InstanceRow, next
 	if next != model.StepCall && w.Since.IsZero() {
 		w.Since = tx.Now()
 	}
-	w.Step, w.Error, w.Attempts, w.Next, w.Inputs = next, "", 0, time.Time{}, ""
+	w.Step = next
+	w.Error = ""
+	w.Attempts = 0
+	w.Next = time.Time{}
+	w.Inputs = ""
 	return errors.Join(err, putInstance(tx, i), state.Put(tx, w))
 }
 
@@ -204,10 +213,14 @@ func beginCleanUp(tx *state.Tx, i *model.InstanceRow) error {
 // recordFailure records a failed attempt, or that a time limit was exceeded. i may be nil.
 func recordFailure(tx *state.Tx, w *model.MachineWork, i *model.InstanceRow, a DriverResult) error {
 	w.Attempts++
-	w.Error, w.Failed, w.Inputs, w.Next = plainLines(a.Error), a.Final, a.Inputs, tx.Now().Add(a.RetryAfter)
+	w.Error = plainLines(a.Error)
+	w.Failed = a.Final
+	w.Inputs = a.Inputs
+	w.Next = tx.Now().Add(a.RetryAfter)
 	var err error
 	if a.Final {
-		w.Next, w.Console = time.Time{}, cmp.Or(consoleTail(a.Console), w.Console)
+		w.Next = time.Time{}
+		w.Console = cmp.Or(consoleTail(a.Console), w.Console)
 		err = errors.Join(endStage(tx, w, model.StepFailed, w.Error),
 			notify.Host(tx, model.NotificationLogOf, model.NoticeError, w.HostID, "machine: "+string(w.Do)+" failed: "+model.PlainText(w.Error)))
 	} else {
@@ -219,7 +232,8 @@ func recordFailure(tx *state.Tx, w *model.MachineWork, i *model.InstanceRow, a D
 	if i == nil || w.Do == model.ActionCleanUp {
 		return state.Put(tx, w)
 	}
-	i.Error, i.Gone = w.Error, i.Gone || a.Gone
+	i.Error = w.Error
+	i.Gone = i.Gone || a.Gone
 	switch {
 	case !a.Final:
 	case a.Gone, w.Provisions() && i.Provisioning, w.Do == model.ActionStart:

@@ -63,7 +63,8 @@ func DryRun(ctx context.Context, tx *state.Tx, may func(*model.HostRow) bool, se
 			return out, err
 		}
 	}
-	out.Count, out.LeftOut = len(places), len(places)-len(shown)
+	out.Count = len(places)
+	out.LeftOut = len(places) - len(shown)
 	if err := describeHosts(ctx, tx, &out, shown, see); err != nil {
 		return out, err
 	}
@@ -156,7 +157,8 @@ func describeHosts(ctx context.Context, tx *state.Tx, out *model.Plan, shown []h
 	for _, c := range state.Created[model.Change](tx) {
 		byHost[c.HostID] = append(byHost[c.HostID], lookup.WithTasks(tx, c))
 	}
-	budget, machines := maxDryRunDiffs, newMachines(tx)
+	budget := maxDryRunDiffs
+	machines := newMachines(tx)
 	for _, p := range shown {
 		if err := ctx.Err(); err != nil {
 			return err
@@ -169,7 +171,8 @@ func describeHosts(ctx context.Context, tx *state.Tx, out *model.Plan, shown []h
 			if changes, err = planInstallation(tx, p.host, i); err != nil {
 				return err
 			}
-			o.NewMachine, doc.Machine = true, o.Machine()
+			doc.Machine = o.Machine()
+			o.NewMachine = true
 		}
 		if len(changes)+len(doc.Machine) == 0 { // nothing would change there
 			out.Count--

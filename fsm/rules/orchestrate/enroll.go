@@ -115,7 +115,8 @@ func properties(facts map[string]string) []model.Property {
 		case p.Value == "" || !names.MatchString(key) || checkValue(p) != nil || len(out) == maxFacts:
 		case (key == "hostname" || key == "publicDnsName") && !hostNames().MatchString(p.Value):
 		default:
-			if size += len(key) + len(p.Value); size > maxFactBytes {
+			size += len(key) + len(p.Value)
+			if size > maxFactBytes {
 				return out
 			}
 			out = append(out, p)
@@ -204,7 +205,8 @@ func enrollWith(tx *state.Tx, token *model.EnrollToken, e Enrollment) (*model.Ag
 		return nil, err
 	}
 	if keys, ok := state.Get[model.OrgKey](tx, a.OrgID); ok { // the Welcome brings them
-		a.OrgKeys, a.KeyRound = keys.Public, keys.AgentRound
+		a.OrgKeys = keys.Public
+		a.KeyRound = keys.AgentRound
 	}
 	if err := state.Put(tx, a); err != nil {
 		return nil, err

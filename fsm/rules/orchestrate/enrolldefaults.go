@@ -18,7 +18,8 @@ func SetTokenDefaults(tx *state.Tx, orgID, tokenID string, labels model.Labels, 
 	if err := labels.Validate(); err != nil {
 		return nil, err
 	}
-	t.Labels, t.AppIDs = labels, nil
+	t.Labels = labels
+	t.AppIDs = nil
 	for _, name := range applications {
 		app, err := lookup.ByName[model.ApplicationRow](tx, orgID, name)
 		if err != nil {
@@ -38,7 +39,8 @@ func SetTokenHosts(tx *state.Tx, orgID, tokenID, host string, takeOver bool) err
 	if !ok || t.OrgID != orgID {
 		return model.Errorf(model.NotFound, "unknown enrollment token")
 	}
-	if t.TakeOver = takeOver; host == "" {
+	t.TakeOver = takeOver
+	if host == "" {
 		return state.Put(tx, t)
 	}
 	if takeOver || t.Uses != 1 {

@@ -53,7 +53,8 @@ func fleetOf(b *testing.B, hosts int) (*statetest.DB, model.Owner) {
 		if err != nil {
 			return err
 		}
-		env.OrgID, env.ID = o.ID, e.ID
+		env.OrgID = o.ID
+		env.ID = e.ID
 		app, err := model.Decode[model.Application]([]byte(fleetApp))
 		if err != nil {
 			return err

@@ -68,7 +68,8 @@ func PlanFacts(ctx context.Context, s Store, slow *limits.Background) (err error
 func planFactsOf(ctx context.Context, s Store, hosts []string) error {
 	for _, hostID := range hosts {
 		err := s.Update(ctx, func(tx *state.Tx) error { return planFacts(tx, hostID, nil) })
-		if tooLarge := err; model.CodeOf(err) == model.TooLarge {
+		tooLarge := err
+		if model.CodeOf(err) == model.TooLarge {
 			err = s.Update(ctx, func(tx *state.Tx) error { return planFacts(tx, hostID, tooLarge) })
 		}
 		if err != nil {
@@ -136,7 +137,8 @@ func mergedFacts(r state.Reader, row *model.FactsRow) map[string]json.RawMessage
 		return facts
 	}
 	reported := plan.DecodeFacts(r, row.OrgID, d.Latest.Digest)
-	if maps.Copy(facts, reported); len(model.ToJSON(facts)) > maxMergedFacts {
+	maps.Copy(facts, reported)
+	if len(model.ToJSON(facts)) > maxMergedFacts {
 		return reported
 	}
 	return facts

@@ -125,9 +125,10 @@ func TestFactsAddNothingToFilesOfOtherHosts(t *testing.T) {
 			t.Errorf("%s=%q: the other host's file is %q, want %q", c.key, c.value, got, c.want)
 		}
 	}
-	if err := w.Try(func(tx *state.Tx) error { // users choose host names that a machine may not
+	err := w.Try(func(tx *state.Tx) error { // users choose host names that a machine may not
 		return orchestrate.Reattach(tx, w.Org, reader, []model.Property{{Key: "hostname", Value: "my host"}}, nil)
-	}); model.CodeOf(err) != model.Conflict {
+	})
+	if model.CodeOf(err) != model.Conflict {
 		t.Errorf("a machine of a host with a space in its name: %v", err)
 	}
 	w.Refused(model.Invalid, "one line", func(tx *state.Tx) error {

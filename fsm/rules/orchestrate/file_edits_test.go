@@ -79,7 +79,9 @@ func TestEditedFileIsAppliedOnHosts(t *testing.T) {
 		w.Do(func(tx *state.Tx) error { return orchestrate.PutFileContent(tx, w.Org, app, "new", nil) })
 		planAll(w)
 		for _, h := range hosts {
-			if got, want := w.Steps(h), "apply files /new, apply services nginx restart[0]"; got != want {
+			got := w.Steps(h)
+			want := "apply files /new, apply services nginx restart[0]"
+			if got != want {
 				t.Errorf("got %s, want %s", got, want)
 			}
 		}

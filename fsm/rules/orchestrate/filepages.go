@@ -21,7 +21,8 @@ const (
 // applications defines the table of applications.
 func applications() state.TableDef {
 	o := objectOptions[model.ApplicationRow](sealed)
-	o.Load, o.Store = loadApplication, storeApplication
+	o.Load = loadApplication
+	o.Store = storeApplication
 	return state.Define(o)
 }
 
@@ -45,7 +46,8 @@ func loadApplication(r state.Reader, a *model.ApplicationRow) error {
 		}
 	}
 	if files > 0 {
-		a.Document.Files, a.Files = make([]model.File, 0, files), make(map[string]model.FileState, files)
+		a.Document.Files = make([]model.File, 0, files)
+		a.Files = make(map[string]model.FileState, files)
 	}
 	for _, ref := range a.Pages {
 		a.Document.Files = append(a.Document.Files, ref.Page.Files...)
@@ -59,7 +61,8 @@ func loadApplication(r state.Reader, a *model.ApplicationRow) error {
 // storeApplication writes the pages that changed, and returns the row to store. Error: TooLarge.
 func storeApplication(tx *state.Tx, a *model.ApplicationRow) (*model.ApplicationRow, error) {
 	row := *a
-	row.FileIndexes, row.Files = nil, map[string]model.FileState{}
+	row.FileIndexes = nil
+	row.Files = map[string]model.FileState{}
 	if len(a.Document.Files) <= pageSize {
 		for _, f := range a.Document.Files {
 			row.Files[f.Name] = a.Files[f.Name]
@@ -99,7 +102,8 @@ func storePages(tx *state.Tx, a *model.ApplicationRow) (pages []model.PageRef, e
 				return nil, err
 			}
 		}
-		pages, size = append(pages, ref), size+ref.Size
+		pages = append(pages, ref)
+		size = size + ref.Size
 	}
 	if size > maxPageBytes {
 		return nil, model.Errorf(model.TooLarge, "the descriptions of the files of application %q take %d bytes, but the maximum is %d: move files into a tree, or to another application",
@@ -116,7 +120,8 @@ func firstPage(files []model.File, states map[string]model.FileState) model.File
 		if i > 0 && st.Number/pageSize != page.States[0].Number/pageSize {
 			break
 		}
-		page.Files, page.States = files[:i+1], append(page.States, st)
+		page.Files = files[:i+1]
+		page.States = append(page.States, st)
 	}
 	return page
 }

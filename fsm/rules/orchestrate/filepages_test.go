@@ -28,7 +28,8 @@ func withFiles(n int) model.Application {
 // manyFiles creates the application "many" with n files, each with a template of its own.
 func manyFiles(w *rulestest.World, n int) string {
 	w.T.Helper()
-	doc, contents := withFiles(n), map[string][]byte{}
+	doc := withFiles(n)
+	contents := map[string][]byte{}
 	for _, f := range doc.Files {
 		contents[f.Name] = []byte(f.Name + " on ${_host.name}")
 	}
@@ -124,7 +125,8 @@ func TestCloneOfThousandsOfFilesOutlivesItsOriginal(t *testing.T) {
 func TestDeferredPlanKeepsThePreviousFiles(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
-	id, h := w.App(string(model.ToJSON(withFiles(40)))), ""
+	id := w.App(string(model.ToJSON(withFiles(40))))
+	h := ""
 	for i := range manyHosts {
 		h = w.Host(fmt.Sprint("h", i), "many")
 	}

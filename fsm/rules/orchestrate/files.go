@@ -176,7 +176,8 @@ func PutFileContents(tx *state.Tx, orgID, ofID string, contents iter.Seq2[string
 			return err
 		}
 		st.Version++
-		k.State().Files[name], changed = st, true
+		changed = true
+		k.State().Files[name] = st
 		k.Base().Version++
 	}
 	if !changed {

@@ -40,8 +40,11 @@ func withGenerated(tx *state.Tx, contexts []*model.ContextRow, queue func() erro
 			}
 			written.Keys = append(written.Keys, param.Key)
 		}
-		if planned = append(planned, ctx.ID); p.OrgID == "" {
-			p.OrgID, p.Owner, p.Keys = ctx.OrgID, written.Owner, written.Keys
+		planned = append(planned, ctx.ID)
+		if p.OrgID == "" {
+			p.OrgID = ctx.OrgID
+			p.Owner = written.Owner
+			p.Keys = written.Keys
 		} else {
 			p.Settings = append(p.Settings, written)
 		}

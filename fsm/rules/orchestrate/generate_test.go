@@ -28,11 +28,13 @@ func password(w *rulestest.World, hostID string) string {
 func TestGeneratedSecretsDifferSurviveReinstallingAndAreInNoPlan(t *testing.T) {
 	s := newRoleSite(t, 2)
 	s.App(databaseApp)
-	a, b := s.IDs["h00"], s.IDs["h01"]
+	a := s.IDs["h00"]
+	b := s.IDs["h01"]
 	s.ExpectJSON(s.DryRun(s.Install(a, "db")), "+"+model.MaskText)
 	preview, err := plan.PreviewApplication(s.DB.Local(), s.HostRow(a), "db", nil, plan.SeeAll)
 	s.Must(err)
-	if s.ExpectJSON(preview, `"content":`+lookup.Mask); password(s.World, a) != "" {
+	s.ExpectJSON(preview, `"content":`+lookup.Mask)
+	if password(s.World, a) != "" {
 		t.Error("a dry run stored a secret")
 	}
 	s.Do(s.Install(a, "db"))
@@ -47,7 +49,8 @@ func TestGeneratedSecretsDifferSurviveReinstallingAndAreInNoPlan(t *testing.T) {
 	})
 	s.Settle()
 	shown := []any{s.DryRun(s.Install(a, "db")), lookup.Settings(s.DB.Local(), s.Owner(model.LevelHost, a), lookup.Show{Obfuscate: true})}
-	if s.Do(s.Install(a, "db")); strings.Contains(string(model.ToJSON(append(shown, s.Open(a)))), first) {
+	s.Do(s.Install(a, "db"))
+	if strings.Contains(string(model.ToJSON(append(shown, s.Open(a)))), first) {
 		t.Error("a plan, a change or a masked setting has the secret")
 	}
 	s.Settle()
@@ -63,10 +66,12 @@ func TestGeneratedSecretsDifferSurviveReinstallingAndAreInNoPlan(t *testing.T) {
 func TestSharedSecretIsUsedUntilItIsDeleted(t *testing.T) {
 	s := newRoleSite(t, 1)
 	s.App(databaseApp)
-	env, host := s.Owner(model.LevelEnvironment, s.Env), s.IDs["h00"]
+	env := s.Owner(model.LevelEnvironment, s.Env)
+	host := s.IDs["h00"]
 	s.Set(env, model.Setting{Key: "password", Generate: 12})
 	s.Do(s.Install(host, "db"))
-	if s.Settle(); password(s.World, host) != "" || len(password(s.World, s.Env)) != 12 {
+	s.Settle()
+	if password(s.World, host) != "" || len(password(s.World, s.Env)) != 12 {
 		t.Fatal("the host has a secret of its own, or the environment has none")
 	}
 	shared := password(s.World, s.Env)

@@ -80,7 +80,8 @@ func queueDirectly(tx *state.Tx, scope *plan.Scope, contexts []*model.ContextRow
 	size := 0
 	drafts := make([]plan.Draft, len(contexts))
 	for i, ctx := range contexts {
-		if drafts[i] = scope.Draft(tx, ctx); len(drafts[i].Tasks) > 0 {
+		drafts[i] = scope.Draft(tx, ctx)
+		if len(drafts[i].Tasks) > 0 {
 			size += drafts[i].Size()
 		}
 		if size > maxDirectBytes {

@@ -80,7 +80,8 @@ func UpdateHostgroup(tx *state.Tx, orgID, id string, patch []byte, may func(*mod
 			hosts = append(hosts, id)
 		}
 	}
-	g.Description, g.Hosts = doc.Description, hosts
+	g.Description = doc.Description
+	g.Hosts = hosts
 	g.Version++
 	return g, withLinkHandlers(tx, lookup.OwnerOf(g), settingKeys(tx, id), func() error { return state.Put(tx, g) }, lookup.Path(tx, g))
 }

@@ -46,7 +46,8 @@ func listHosts(r state.Reader, orgID, key, text string) (json.RawMessage, error)
 // fillHostList sets the value of a setting with hosts. In a site or an import, the selector may name what is created later, so the value
 // waits for the end. Errors: Invalid, Conflict (there are too many).
 func (p *settingWriter) fillHostList(tx *state.Tx, doc *model.Setting, old *model.SettingRow) (err error) {
-	orgID, wasList := p.owner.OrgID, old != nil && old.Hosts != ""
+	orgID := p.owner.OrgID
+	wasList := old != nil && old.Hosts != ""
 	if !wasList && len(state.Keys[model.SettingRow](tx, model.HostListsOf(orgID))) >= maxHostLists {
 		return model.Errorf(model.Conflict, "this organization has %d lists of hosts, which is the maximum: share one at a role or an environment", maxHostLists)
 	}
@@ -64,10 +65,12 @@ func (p *settingWriter) fillHostList(tx *state.Tx, doc *model.Setting, old *mode
 // storeHostList stores another value of a list, and runs the handlers.
 func storeHostList(tx *state.Tx, old *model.SettingRow, value json.RawMessage) error {
 	row := *old
-	if row.Problem = ""; bytes.Equal(value, old.Value) {
+	row.Problem = ""
+	if bytes.Equal(value, old.Value) {
 		return state.Put(tx, &row)
 	}
-	row.Value, row.Version = value, old.Version+1
+	row.Value = value
+	row.Version = old.Version + 1
 	return withHandlers(tx, row.Owner, []string{row.Name}, Trigger{Handlers: true}, func() error { return state.Put(tx, &row) })
 }
 
@@ -223,11 +226,15 @@ func (l *HostLister) Step(ctx context.Context) (err error) {
 
 // check compares the lists of an organization with its hosts.
 func (l *HostLister) check(ctx context.Context, view *state.View, orgID string, s *listerState) error {
-	now, began := view.Now(), time.Now()
-	if s.settled.Store(nil); now.Before(s.next) || !lookup.OrgKept(view, orgID) || isImporting(view, orgID) {
+	now := view.Now()
+	began := time.Now()
+	s.settled.Store(nil)
+	if now.Before(s.next) || !lookup.OrgKept(view, orgID) || isImporting(view, orgID) {
 		return nil
 	}
-	differs, due, values := map[string]listChange{}, map[string]json.RawMessage{}, map[string]json.RawMessage{}
+	differs := map[string]listChange{}
+	due := map[string]json.RawMessage{}
+	values := map[string]json.RawMessage{}
 	ws := state.NewWatchSet()
 	rows := hostLists(view.Watched(ws), orgID)
 	for _, row := range rows {
@@ -244,9 +251,11 @@ func (l *HostLister) check(ctx context.Context, view *state.View, orgID string, 
 			c.first = now
 		}
 		if !had || !bytes.Equal(c.value, value) {
-			c.value, c.since = value, now
+			c.value = value
+			c.since = now
 		}
-		if differs[row.ID] = c; now.Sub(c.since) >= listSettles || now.Sub(c.first) >= listMostLate {
+		differs[row.ID] = c
+		if now.Sub(c.since) >= listSettles || now.Sub(c.first) >= listMostLate {
 			due[row.ID] = value
 		}
 	}
@@ -255,7 +264,8 @@ func (l *HostLister) check(ctx context.Context, view *state.View, orgID string, 
 	}
 	maps.DeleteFunc(differs, func(id string, _ listChange) bool { _, ok := due[id]; return ok })
 	s.differs = differs
-	if took := time.Since(began); l.slow != nil { // an organization gets a small share of the leader's time
+	took := time.Since(began)
+	if l.slow != nil { // an organization gets a small share of the leader's time
 		s.next = now.Add(20 * took)
 	}
 	for _, row := range rows {

@@ -75,7 +75,8 @@ func TestBalancerFollowsItsBackendsInFewChangesAndNotTheirAgents(t *testing.T) {
 	if n := len(s.Open(s.IDs["h00"])); n == 0 || n > 3 {
 		t.Errorf("the balancer got %d changes", n)
 	}
-	if s.Settle(); s.Rendered(s.IDs["h00"], "lb", "conf") != "21 from web01 192.0.2.1" {
+	s.Settle()
+	if s.Rendered(s.IDs["h00"], "lb", "conf") != "21 from web01 192.0.2.1" {
 		t.Errorf("the list is %s", s.setting().Value)
 	}
 	backends := func(do func(name string)) {
@@ -89,7 +90,8 @@ func TestBalancerFollowsItsBackendsInFewChangesAndNotTheirAgents(t *testing.T) {
 	s.WritesNothing("a list", func() { s.pass(7) })
 
 	backends(func(name string) { s.Do(s.label(name, "")) })
-	if s.pass(7); s.Steps(s.IDs["h00"]) != "apply applications lb FAIL" {
+	s.pass(7)
+	if s.Steps(s.IDs["h00"]) != "apply applications lb FAIL" {
 		t.Errorf("without backends, the balancer gets: %s", s.Steps(s.IDs["h00"]))
 	}
 }
@@ -177,7 +179,8 @@ func TestListHasNoHostsOfAnotherOrganization(t *testing.T) {
 func TestListReachesBalancersInWavesAndCorrectsItsStoppedRollout(t *testing.T) {
 	s := newListSite(t, `"parameters": [{"key": "backends", "schema": {"type": "array", "minItems": 1}}],
 		"files": [{"name": "conf", "path": "/etc/lb", "content": "${backends[0].name}"}]`)
-	s.Names, s.IDs["h01"] = append(s.Names, "h01"), s.Enroll("h01", "h01")
+	s.IDs["h01"] = s.Enroll("h01", "h01")
+	s.Names = append(s.Names, "h01")
 	s.enroll("web1", "192.0.2.1")
 	s.pass(7)
 	s.Do(s.Install(s.IDs["h00"], "lb"))

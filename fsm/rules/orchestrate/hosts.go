@@ -98,13 +98,17 @@ func UpdateHost(tx *state.Tx, orgID, hostID string, patch []byte) (*model.HostRo
 			return nil, model.Errorf(model.Invalid, "environment %q does not exist: the host cannot move there", *move.Environment)
 		}
 	}
-	moved, renamed := env.ID != h.EnvID(), n.Name != h.Name
+	moved := env.ID != h.EnvID()
+	renamed := n.Name != h.Name
 	var keys []string // keys whose values may change for the host's own applications
 	if moved {
 		keys = slices.Concat(settingKeys(tx, h.EnvID()), settingKeys(tx, env.ID))
 	}
 	relabeled := !maps.Equal(h.Labels, l.Labels)
-	h.Name, h.Description, h.Labels, h.OwnerID = n.Name, n.Description, l.Labels, env.ID
+	h.Name = n.Name
+	h.Description = n.Description
+	h.Labels = l.Labels
+	h.OwnerID = env.ID
 	h.Version++
 	if renamed || moved {
 		if err = checkNameFree(tx, h); err == nil {

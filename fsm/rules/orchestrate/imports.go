@@ -59,7 +59,8 @@ func FinishImport(tx *state.Tx, orgID, adminID string) (*model.OrganizationRow, 
 	if err := checkOrganizationName(tx, o.Importing.Name); err != nil {
 		return nil, err
 	}
-	o.Name, o.Importing = o.Importing.Name, nil
+	o.Name = o.Importing.Name
+	o.Importing = nil
 	if err := state.Put(tx, o); err != nil {
 		return nil, err
 	}

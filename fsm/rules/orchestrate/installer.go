@@ -18,9 +18,11 @@ func RecordInstallerReport(tx *state.Tx, instanceID, report, log string) error {
 		return err
 	}
 	w.Installer = report
-	stage, who := stageInstall, "the installer"
+	stage := stageInstall
+	who := "the installer"
 	if i.Agentless && w.Step != model.StepCall {
-		stage, who = stageFirstBoot, "the first boot"
+		stage = stageFirstBoot
+		who = "the first boot"
 	}
 	if err := notify.MachineNote(tx, i, stage, who+" reports: "+report); err != nil {
 		return err
@@ -58,10 +60,13 @@ func RecordInstallerStep(tx *state.Tx, instanceID, step string) error {
 // both. Error: Conflict (the machine is not being created).
 func RecordInstallerQuestion(tx *state.Tx, instanceID, question, log string) error {
 	w, i, err := installation(tx, instanceID)
-	if question = model.PlainText(question); err != nil || w.Failed && w.Question == "" || w.Question == question {
+	question = model.PlainText(question)
+	if err != nil || w.Failed && w.Question == "" || w.Question == question {
 		return err
 	}
-	w.Question, w.Asked, w.Console = question, tx.Now(), consoleTail(log)
+	w.Question = question
+	w.Asked = tx.Now()
+	w.Console = consoleTail(log)
 	warning := model.MachineEntry{Instance: i.ID, Step: stageInstall, Result: model.StepWarning, Text: model.WaitsAtQuestion + question}
 	return errors.Join(notify.MachineEntry(tx, i.HostID, warning), state.Put(tx, w))
 }
@@ -71,7 +76,9 @@ func endQuestion(w *model.MachineWork) bool {
 	if w.Question == "" {
 		return false
 	}
-	w.Question, w.Asked, w.Console = "", time.Time{}, ""
+	w.Question = ""
+	w.Asked = time.Time{}
+	w.Console = ""
 	return true
 }
 

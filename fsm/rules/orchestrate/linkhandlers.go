@@ -91,7 +91,8 @@ func propertyKeys(r state.Reader, orgID string, was, is []model.Property) []stri
 	var keys []string
 	for _, s := range state.List[model.SettingRow](r, model.PropertiesOf(orgID)) {
 		named := func(p model.Property) bool { return p.Key == s.Property }
-		from, to := slices.IndexFunc(was, named), slices.IndexFunc(is, named)
+		from := slices.IndexFunc(was, named)
+		to := slices.IndexFunc(is, named)
 		if from < 0 && to < 0 || from >= 0 && to >= 0 && was[from].Value == is[to].Value {
 			continue
 		}

@@ -131,14 +131,15 @@ func BenchmarkAudit(b *testing.B) {
 			}
 			owner := model.Owner{Level: model.LevelOrganization, OrgID: org, ID: org}
 			for n := 0; b.Loop(); n++ {
-				if err := db.Update(b.Context(), func(tx *state.Tx) error {
+				err := db.Update(b.Context(), func(tx *state.Tx) error {
 					row := &model.SettingRow{ID: "s", Owner: owner, Name: "port", Version: n, Value: rulestest.Value(strconv.Itoa(n))}
 					if err := state.Put(tx, row); err != nil || !audited {
 						return err
 					}
 					return notify.Audit(tx, org, model.AuditRecord{Actor: "ann", Kind: model.ActorUser, Address: "192.0.2.1", Request: "0123456789abcdef",
 						Action: "settings.update", Object: "organizations/acme/settings/port", Message: "updated settings/port"})
-				}); err != nil {
+				})
+				if err != nil {
 					b.Fatal(err)
 				}
 			}

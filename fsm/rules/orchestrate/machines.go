@@ -143,8 +143,15 @@ func errNoDriver(p *model.PlatformRow) error {
 
 // beginWork stores the next work on a machine.
 func beginWork(tx *state.Tx, h *model.HostRow, i *model.InstanceRow, class string, w model.MachineWork) error {
-	w.InstanceID, w.OrgID, w.HostID, w.PlatformID, w.Class = i.ID, i.OrgID, i.HostID, i.PlatformID, class
-	w.Name, w.Mark, w.Begun, w.Actor = canonicalName(tx, h), model.NewID(), tx.Now(), tx.Actor()
+	w.InstanceID = i.ID
+	w.OrgID = i.OrgID
+	w.HostID = i.HostID
+	w.PlatformID = i.PlatformID
+	w.Class = class
+	w.Name = canonicalName(tx, h)
+	w.Mark = model.NewID()
+	w.Begun = tx.Now()
+	w.Actor = tx.Actor()
 	if w.Do == model.ActionCleanUp {
 		w.Actor = ""
 	} else if err := notify.Host(tx, model.OtherLogOf, model.NoticeExecute, h.ID, "machine: "+string(w.Do)+" begins"+AskedBy(tx)); err != nil {
@@ -177,7 +184,9 @@ func retryWork(tx *state.Tx, w *model.MachineWork) error {
 	if w.Failed {
 		w.Retries++
 		endQuestion(w)
-		w.Begun, w.Actor, w.Boots = tx.Now(), tx.Actor(), nil
+		w.Begun = tx.Now()
+		w.Actor = tx.Actor()
+		w.Boots = nil
 		if w.Installer != "done" {
 			w.Installer = ""
 		}
@@ -188,9 +197,17 @@ func retryWork(tx *state.Tx, w *model.MachineWork) error {
 // restartWork makes failed or waiting work due at once.
 func restartWork(tx *state.Tx, w *model.MachineWork) error {
 	failed := w.Failed
-	w.Failed, w.Attempts, w.Error, w.Inputs, w.Console, w.Next, w.Mark = false, 0, "", "", "", time.Time{}, model.NewID()
+	w.Failed = false
+	w.Attempts = 0
+	w.Error = ""
+	w.Inputs = ""
+	w.Console = ""
+	w.Next = time.Time{}
+	w.Mark = model.NewID()
 	if i := instanceOfWork(tx, w); i != nil && w.Do != model.ActionCleanUp {
-		if i.Error, i.Gone = "", false; w.Provisions() && i.Provisioning {
+		i.Error = ""
+		i.Gone = false
+		if w.Provisions() && i.Provisioning {
 			i.State = model.InstanceStarting
 		}
 		if err := putInstance(tx, i); err != nil {
@@ -298,7 +315,10 @@ func enrollMachine(tx *state.Tx, t *model.EnrollToken, facts map[string]string) 
 		return nil, err
 	}
 	i, _ = state.Edit[model.InstanceRow](tx, t.HostID)
-	i.Provisioning, i.State, i.Error, i.Gone = false, model.InstanceRunning, "", false
+	i.Provisioning = false
+	i.State = model.InstanceRunning
+	i.Error = ""
+	i.Gone = false
 	i.Version++
 	if err := state.Put(tx, i); err != nil {
 		return nil, err

@@ -37,11 +37,18 @@ func RecordMachineStatus(tx *state.Tx, seen *model.InstanceRow, s MachineStatus)
 	case i.State == s.State && i.Gone == s.Gone:
 		return SetProperties(tx, i.HostID, properties(s.Properties))
 	}
-	i.State, i.Gone, i.Error, i.Reason = s.State, s.Gone, "", ""
-	text, log, notice := "the platform reports that the machine is "+string(s.State), model.OtherLogOf, model.NoticeExecute
+	i.State = s.State
+	i.Gone = s.Gone
+	i.Error = ""
+	i.Reason = ""
+	text := "the platform reports that the machine is " + string(s.State)
+	log := model.OtherLogOf
+	notice := model.NoticeExecute
 	if s.Gone {
 		i.Error = DeletedOnPlatform
-		text, log, notice = DeletedOnPlatform, model.NotificationLogOf, model.NoticeError
+		text = DeletedOnPlatform
+		log = model.NotificationLogOf
+		notice = model.NoticeError
 	} else if s.Reason != "" && s.State != model.InstanceRunning {
 		i.Reason = model.PlainText(s.Reason)
 		text += ": " + i.Reason
@@ -73,7 +80,11 @@ func AdoptMachine(tx *state.Tx, orgID, hostID string, orphan model.InstanceRow) 
 	if i.Agentless, err = checkAgentSetting(tx, h); err != nil {
 		return err
 	}
-	i.OrgID, i.HostID, i.Version, i.Created, i.Provisioning = orgID, hostID, 1, tx.Now(), !i.Agentless
+	i.OrgID = orgID
+	i.HostID = hostID
+	i.Version = 1
+	i.Created = tx.Now()
+	i.Provisioning = !i.Agentless
 	if err := state.Put(tx, i); err != nil {
 		return err
 	}

@@ -34,10 +34,12 @@ func firstStage(w *model.MachineWork) string {
 
 // beginStage begins a step of the timeline, which ends the one before. The caller stores w.
 func beginStage(tx *state.Tx, w *model.MachineWork, stage string) error {
-	w.Stage, w.Progress = stage, ""
+	w.Stage = stage
+	w.Progress = ""
 	e := model.MachineEntry{Instance: w.InstanceID, Step: stage, Result: model.StepRunning}
 	if stage == firstStage(w) {
-		e.Actor, e.Attempt = w.Actor, w.Retries+1
+		e.Actor = w.Actor
+		e.Attempt = w.Retries + 1
 	}
 	return notify.MachineEntry(tx, w.HostID, e)
 }
@@ -94,7 +96,8 @@ func DeleteOldTimelines(ctx context.Context, s Store) (deleted int, next time.Du
 	var old []*model.MachineTimeline
 	count := map[string]int{}
 	for _, t := range ended {
-		if count[t.OrgID]++; count[t.OrgID] > maxEndedTimelines || view.Now().Sub(t.Ended) > timelineAge {
+		count[t.OrgID]++
+		if count[t.OrgID] > maxEndedTimelines || view.Now().Sub(t.Ended) > timelineAge {
 			old = append(old, t)
 		}
 	}

@@ -54,7 +54,8 @@ func newMembershipPlanner(r state.Reader, orgID string) *membershipPlanner {
 // next returns the present membership of a host, and the one that it should have. If the roles that it would join conflict, it joins none.
 func (p *membershipPlanner) next(h *model.HostRow, cause roleCause) (old, next model.MembershipRow) {
 	old = lookup.Membership(p.r, h.ID)
-	old.OrgID, old.HostID = h.OrgID, h.ID
+	old.OrgID = h.OrgID
+	old.HostID = h.ID
 	next = model.MembershipRow{OrgID: h.OrgID, HostID: h.ID}
 	results := p.matcher.Match(p.r, h)
 	var roles []*model.RoleRow
@@ -64,17 +65,20 @@ func (p *membershipPlanner) next(h *model.HostRow, cause roleCause) (old, next m
 			roles = append(roles, role.RoleRow)
 		}
 	}
-	if next.Problem = roleWithoutAgent(p.r, h, roles); next.Problem != "" {
+	next.Problem = roleWithoutAgent(p.r, h, roles)
+	if next.Problem != "" {
 		roles = slices.DeleteFunc(roles, func(role *model.RoleRow) bool { return len(role.AppIDs) > 0 && isNew(role) })
 	}
 	if slices.ContainsFunc(roles, isNew) {
 		kept := slices.DeleteFunc(lookup.Roles(p.r, old.Kept), cause.removes)
 		if conflict := p.conflict(append(kept, roles...)); conflict != "" {
-			next.Problem, roles = conflict, slices.DeleteFunc(roles, isNew)
+			next.Problem = conflict
+			roles = slices.DeleteFunc(roles, isNew)
 		}
 	}
 	for _, role := range roles {
-		next.Roles, next.AppIDs = append(next.Roles, role.ID), appendNew(next.AppIDs, role.AppIDs...)
+		next.Roles = append(next.Roles, role.ID)
+		next.AppIDs = appendNew(next.AppIDs, role.AppIDs...)
 	}
 	given := slices.Clone(next.AppIDs)
 	for _, role := range lookup.Roles(p.r, old.Roles) {
@@ -86,7 +90,9 @@ func (p *membershipPlanner) next(h *model.HostRow, cause roleCause) (old, next m
 			return !ok || !ctx.ByRole || slices.Contains(given, id)
 		})
 		if len(apps) > 0 {
-			next.Roles, next.Kept, next.AppIDs = append(next.Roles, role.ID), append(next.Kept, role.ID), appendNew(next.AppIDs, apps...)
+			next.Roles = append(next.Roles, role.ID)
+			next.Kept = append(next.Kept, role.ID)
+			next.AppIDs = appendNew(next.AppIDs, apps...)
 		}
 	}
 	slices.Sort(next.Roles)
@@ -149,7 +155,8 @@ func outdatedHosts(r state.Reader, write *model.DeferredPlan) (ids []string, con
 		if reflect.DeepEqual(old, next) {
 			continue
 		}
-		if ids = append(ids, h.ID); conflict == nil && next.Problem != "" && next.Problem != old.Problem {
+		ids = append(ids, h.ID)
+		if conflict == nil && next.Problem != "" && next.Problem != old.Problem {
 			conflict = errRoleConflict(r, h, next.Problem)
 		}
 	}

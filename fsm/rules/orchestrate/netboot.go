@@ -68,7 +68,10 @@ func RecordNetworkBoot(tx *state.Tx, instanceID string, b NetworkBoot) (install 
 		return fail(fmt.Sprintf("the machine has started the installer %d times without reporting done, so it now boots from its disk: look at its screen, "+
 			"check that the answer file reports to ${_report_url}/done", len(w.Boots)))
 	}
-	w.Boots, w.InstallerState, w.Console, w.Since = append(slices.Clone(w.Boots), b.ID), model.InstallerState{}, "", tx.Now()
+	w.Boots = append(slices.Clone(w.Boots), b.ID)
+	w.InstallerState = model.InstallerState{}
+	w.Console = ""
+	w.Since = tx.Now()
 	text := fmt.Sprintf("%s (%s) boots the installer: installation %d of at most %d", b.MAC, b.From, len(w.Boots), maxInstallations)
 	return true, errors.Join(notify.MachineNote(tx, i, stageInstall, text), state.Put(tx, w))
 }
@@ -92,7 +95,8 @@ func PowerSettings(r state.Reader, orgID, hostID string) (map[string]json.RawMes
 		}
 	}
 	chain := plan.ChainOf(r, owner)
-	address, password := plan.ActiveSetting(r, chain, model.PowerAddress), plan.ActiveSetting(r, chain, model.PowerPassword)
+	address := plan.ActiveSetting(r, chain, model.PowerAddress)
+	password := plan.ActiveSetting(r, chain, model.PowerPassword)
 	if address != nil && (password != nil || !isEmpty(out[model.PowerPassword])) && breadth(password) > breadth(address) {
 		return nil, model.Errorf(model.Conflict, "%s: set it where %s is set, as a value or as a link to the shared one", model.PowerPassword, model.PowerAddress)
 	}

@@ -242,7 +242,8 @@ func TestCloneIsIndependent(t *testing.T) {
 		if err == nil && second.Name != "h1-clone-2" {
 			t.Errorf("the second clone is named %q", second.Name)
 		}
-		appClone, hostClone = a.ID, c.ID
+		appClone = a.ID
+		hostClone = c.ID
 		return err
 	})
 	w.Content(appClone, "conf", "second")

@@ -44,7 +44,9 @@ func putOrchestration(tx *state.Tx, o *model.OrchestrationRow, doc model.Orchest
 	if o.Hostgroups, err = hostgroupIDs(tx, o.OrgID, "orderedHostGroup", doc.Hostgroups); err != nil {
 		return err
 	}
-	o.Description, o.Query, o.Waves = doc.Description, doc.Query, doc.Waves
+	o.Description = doc.Description
+	o.Query = doc.Query
+	o.Waves = doc.Waves
 	return state.Put(tx, o)
 }
 
@@ -139,12 +141,15 @@ func CloneOrchestration(tx *state.Tx, orgID, id, name string) (*model.Orchestrat
 	if err != nil {
 		return nil, err
 	}
-	o.ID, o.Version, o.Name = model.NewID(), 1, name
+	o.ID = model.NewID()
+	o.Version = 1
+	o.Name = name
 	if err := checkNameFree(tx, o); err != nil {
 		return nil, err
 	}
 	for i := range o.Handlers {
-		o.Handlers[i].UUID, o.Handlers[i].Version = model.NewID(), 1
+		o.Handlers[i].UUID = model.NewID()
+		o.Handlers[i].Version = 1
 	}
 	return o, state.Put(tx, o)
 }
@@ -170,7 +175,8 @@ func PutOrchestrationHandler(tx *state.Tx, orgID, id, name string, patch []byte)
 	if err != nil {
 		return none, err
 	}
-	at, was := len(o.Handlers), model.OrchestrationHandler{UUID: model.NewID()}
+	at := len(o.Handlers)
+	was := model.OrchestrationHandler{UUID: model.NewID()}
 	if name != "" {
 		if at, err = document.DescribeOrchestrationHandler(o, name); err != nil {
 			return none, err
@@ -181,7 +187,8 @@ func PutOrchestrationHandler(tx *state.Tx, orgID, id, name string, patch []byte)
 	if err != nil {
 		return none, err
 	}
-	doc.UUID, doc.Version = was.UUID, was.Version+1
+	doc.UUID = was.UUID
+	doc.Version = was.Version + 1
 	if doc.Triggers == nil {
 		doc.Triggers = []string{}
 	}

@@ -100,7 +100,8 @@ func UpdateOrganization(tx *state.Tx, orgID string, patch []byte) (*model.Organi
 			return nil, err
 		}
 	}
-	o.Name, o.Description = n.Name, n.Description
+	o.Name = n.Name
+	o.Description = n.Description
 	o.Version++
 	if err := state.Put(tx, o); err != nil || !renamed {
 		return o, err
@@ -170,9 +171,11 @@ func UpdateEnvironment(tx *state.Tx, orgID, envID string, patch []byte) (*model.
 	if e.Gates, err = mergeGates(e.Gates, patch); err != nil {
 		return nil, err
 	}
-	was, renamed := lookup.Path(tx, e), n.Name != e.Name
+	was := lookup.Path(tx, e)
+	renamed := n.Name != e.Name
 	oldName := e.Name
-	e.Name, e.Description = n.Name, n.Description
+	e.Name = n.Name
+	e.Description = n.Description
 	e.Version++
 	if !renamed {
 		return e, state.Put(tx, e)

@@ -23,7 +23,8 @@ func storeInlineContents(tx *state.Tx, a *model.ApplicationRow) (err error) {
 			}
 			st.Version++
 		}
-		a.Files[f.Name], f.Content = st, nil
+		a.Files[f.Name] = st
+		f.Content = nil
 	}
 	return nil
 }
@@ -38,7 +39,8 @@ func carryParts(tx *state.Tx, a *model.ApplicationRow, doc *model.Application) e
 	for _, f := range doc.Files {
 		was, had := old[f.Name]
 		inline := f.Content != nil
-		if f.Content = nil; !had || sameJSON(model.ToJSON(was), model.ToJSON(f)) {
+		f.Content = nil
+		if !had || sameJSON(model.ToJSON(was), model.ToJSON(f)) {
 			continue
 		}
 		st := a.Files[f.Name]
@@ -73,7 +75,8 @@ func renumberFiles(a *model.ApplicationRow, files []model.File) {
 	for _, f := range files {
 		st := a.Files[f.Name]
 		a.LastFile++
-		st.Number, st.Version = a.LastFile, max(st.Version, 1)
+		st.Number = a.LastFile
+		st.Version = max(st.Version, 1)
 		a.Files[f.Name] = st
 	}
 }
@@ -87,7 +90,8 @@ func carryParameters(a *model.ApplicationRow, doc *model.Application) error {
 			if err := keepSecretDefault(p, old, true); err != nil {
 				return err
 			}
-			if p.Version = old.Version; !sameJSON(model.ToJSON(p), model.ToJSON(old)) {
+			p.Version = old.Version
+			if !sameJSON(model.ToJSON(p), model.ToJSON(old)) {
 				p.Version++
 			}
 		}

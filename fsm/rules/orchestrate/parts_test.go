@@ -123,7 +123,8 @@ func TestReferencesFollowRenames(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
 	appID := w.App(rulestest.WebApp)
-	h1, h2 := w.Host("h1", "web"), w.Host("h2", "web")
+	h1 := w.Host("h1", "web")
+	h2 := w.Host("h2", "web")
 	w.Set(w.Context(h2, "web"), model.Setting{Key: "port", Value: rulestest.Value("1234")})
 	w.Set(w.Owner(model.LevelHost, h1), model.Setting{Key: "port", Link: "organizations/Demo/environments/Default/hosts/h2/applications/web/settings/port"})
 	check := func(app string) {
@@ -224,7 +225,8 @@ func TestConcurrentCommits(t *testing.T) {
 			runs := 0
 			err := w.Try(func(tx *state.Tx) error {
 				err := c.second(tx)
-				if runs++; runs == 1 {
+				runs++
+				if runs == 1 {
 					if err != nil {
 						t.Fatalf("alone it must succeed: %v", err)
 					}

@@ -31,7 +31,8 @@ func putPipeline(tx *state.Tx, p *model.PipelineRow, doc model.Pipeline) error {
 			return err
 		}
 	}
-	p.Description, p.Stages = doc.Description, nil
+	p.Description = doc.Description
+	p.Stages = nil
 	for _, stage := range doc.Stages {
 		row := model.StageRow{Name: stage.Name, Description: stage.Description, Order: stage.Order}
 		for _, step := range stage.Steps {
@@ -81,7 +82,8 @@ func EditPipeline(tx *state.Tx, orgID, id string, edit func(*model.Pipeline) err
 	if err != nil {
 		return nil, err
 	}
-	p, doc := *found, document.Pipeline(tx, found, lookup.Show{})
+	p := *found
+	doc := document.Pipeline(tx, found, lookup.Show{})
 	if err := edit(&doc); err != nil {
 		return nil, err
 	}

@@ -97,7 +97,8 @@ func (e *Planner) batch(ctx context.Context, view *state.View, p *model.Deferred
 		for _, c := range scope.Contexts() {
 			w.hosts = append(w.hosts, c.HostID)
 		}
-		if w.hosts = slices.Compact(w.hosts); p.Kind == model.DeferredRole {
+		w.hosts = slices.Compact(w.hosts)
+		if p.Kind == model.DeferredRole {
 			w.hosts, _ = outdatedHosts(view, p) // a conflict becomes the problem of its host
 		}
 		if m, ok := state.Get[model.DeferredProgress](view, p.Key()); ok {
@@ -106,7 +107,8 @@ func (e *Planner) batch(ctx context.Context, view *state.View, p *model.Deferred
 		e.plans.Store(p.Key(), w)
 	}
 	n := min(w.size, len(w.hosts)-w.next)
-	size, done := 0, 0
+	size := 0
+	done := 0
 	err := e.store.Update(ctx, func(tx *state.Tx) (err error) {
 		tx.SetActor("")
 		done, err = planBatch(tx, p, w.hosts[w.next:w.next+n], w.next+n == len(w.hosts))
@@ -122,7 +124,8 @@ func (e *Planner) batch(ctx context.Context, view *state.View, p *model.Deferred
 		return 0, err
 	}
 	if done < n { // they take long to plan
-		w.size, n = done, done
+		w.size = done
+		n = done
 	}
 	w.next += n
 	if w.next == len(w.hosts) {
@@ -145,7 +148,8 @@ func planBatch(tx *state.Tx, p *model.DeferredPlan, hosts []string, last bool) (
 	if !ok {
 		progress = &model.DeferredProgress{Plan: p.Key()}
 	}
-	scopes, began := map[string]*plan.Scope{}, time.Now()
+	scopes := map[string]*plan.Scope{}
+	began := time.Now()
 	for _, id := range hosts {
 		if done > 0 && time.Since(began) > longBatch {
 			last = false
@@ -158,7 +162,8 @@ func planBatch(tx *state.Tx, p *model.DeferredPlan, hosts []string, last bool) (
 		if err := catchUpTo(tx, id, p.Sequence, scopes); err != nil {
 			return 0, err
 		}
-		progress.Done, progress.After = progress.Done+1, id
+		progress.Done = progress.Done + 1
+		progress.After = id
 	}
 	if !last {
 		return done, state.Put(tx, progress)

@@ -74,7 +74,8 @@ func ClonePlatform(tx *state.Tx, orgID, id, name string) (*model.PlatformRow, er
 		return nil, err
 	}
 	doc := from.Document
-	doc.Name, doc.Settings = name, lookup.OwnSettings(tx, lookup.OwnerOf(from))
+	doc.Name = name
+	doc.Settings = lookup.OwnSettings(tx, lookup.OwnerOf(from))
 	to, err := CreatePlatform(tx, orgID, doc)
 	if err != nil {
 		return nil, err

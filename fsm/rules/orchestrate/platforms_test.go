@@ -131,7 +131,8 @@ func TestAttachments(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
 	platID, distID := w.PlatformAndDistribution()
-	p, d := "cloud", "os"
+	p := "cloud"
+	d := "os"
 	var h *model.HostRow
 	w.Do(func(tx *state.Tx) (err error) {
 		h, err = orchestrate.CreateHost(tx, w.Org, w.Env, model.Host{Name: "h1", Platform: &p, Distribution: &d})

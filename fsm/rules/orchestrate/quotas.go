@@ -79,7 +79,8 @@ func affectedHosts(tx *state.Tx, p *model.DeferredPlan) int {
 	if p.Kind == model.DeferredRole {
 		return p.Hosts // planRole has counted them
 	}
-	r, past := tx.Untracked(), tx.Before()
+	r := tx.Untracked()
+	past := tx.Before()
 	scope := plan.NewScope(past, r, p)
 	bound := min(scope.Size(), len(state.Keys[model.InstanceRow](r, model.InstancesOf(p.OrgID))))
 	if len(state.Keys[model.Change](past, model.OpenChanges))+upcomingChanges(past, p.OrgID)+bound <= QuotaOf(past, p.OrgID).ChangesInFlight {

@@ -106,9 +106,11 @@ func (r *walker) check() {
 			r.T.Fatalf("two hosts are named %q", h.Name)
 		}
 		names[h.EnvID()+h.Name] = true
-		alive[h.ID], r.seen[h.ID] = true, true
+		alive[h.ID] = true
+		r.seen[h.ID] = true
 		for _, c := range state.List[model.ContextRow](view, model.ContextsOf(h.ID)) {
-			alive[c.ID], r.seen[c.ID] = true, true
+			alive[c.ID] = true
+			r.seen[c.ID] = true
 		}
 		r.checkChanges(view, h.ID)
 	}

@@ -70,7 +70,8 @@ func replaceAgent(tx *state.Tx, orgID, hostID string, token *model.EnrollToken, 
 			state.Delete[model.EnrollToken](tx, t.ID) // of an earlier call
 		}
 	}
-	token.HostID, token.InstanceID = hostID, i.ID
+	token.HostID = hostID
+	token.InstanceID = i.ID
 	for _, id := range state.Keys[model.Order](tx, model.OpenOrderOf(hostID)) {
 		o, _ := state.Edit[model.Order](tx, id)
 		if err := agents.CloseOrder(tx, o, "interrupted: "+why+" after this was sent to its agent", true); err != nil {
@@ -81,7 +82,8 @@ func replaceAgent(tx *state.Tx, orgID, hostID string, token *model.EnrollToken, 
 	for _, k := range state.Keys[model.ComplianceRow](tx, model.ComplianceOf(hostID)) {
 		state.Delete[model.ComplianceRow](tx, k)
 	}
-	i.Provisioning, i.Agentless = true, false
+	i.Provisioning = true
+	i.Agentless = false
 	i.Version++
 	if err := state.Put(tx, i); err != nil {
 		return err

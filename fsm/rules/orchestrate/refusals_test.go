@@ -18,7 +18,8 @@ import (
 func TestRefusals(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
-	appID, webID := w.App(rulestest.FullApp), w.App(rulestest.WebApp)
+	appID := w.App(rulestest.FullApp)
+	webID := w.App(rulestest.WebApp)
 	h := w.Host("h1", "full")
 	w.Do(func(tx *state.Tx) error {
 		if _, err := orchestrate.CreateEnvironment(tx, w.Org, model.Environment{Name: "Second"}); err != nil {
@@ -245,7 +246,8 @@ func TestLockedApplication(t *testing.T) {
 func TestRefusalSaysWhoLockedAnObjectAndWhen(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
-	h, app := w.Host("h1"), w.App(`{"name": "web"}`)
+	h := w.Host("h1")
+	app := w.App(`{"name": "web"}`)
 	w.Do(func(tx *state.Tx) error {
 		tx.SetActor("alice")
 		if err := orchestrate.LockInstance(tx, w.Org, h, true); err != nil {

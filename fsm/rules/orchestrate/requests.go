@@ -39,7 +39,9 @@ func PutRequest(tx *state.Tx, row model.RequestRow) error {
 	if len(row.Answer) <= longAnswer {
 		row.Sender = ""
 	} else if len(state.Keys[model.RequestRow](tx.Untracked(), model.LongAnswersTo(row.Sender))) >= maxLongAnswers {
-		row.Sender, row.Answer, row.Large = "", nil, true
+		row.Sender = ""
+		row.Answer = nil
+		row.Large = true
 	}
 	return state.Put(tx, &row)
 }
@@ -51,7 +53,8 @@ func DeleteOldRequests(ctx context.Context, s Store) (deleted int, next time.Dur
 		return 0, 0, err
 	}
 	for {
-		n, more := 0, false
+		n := 0
+		more := false
 		err := s.Update(ctx, func(tx *state.Tx) error {
 			tx.SetActor("system")
 			var err error

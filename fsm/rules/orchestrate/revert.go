@@ -23,7 +23,8 @@ func recordEdit(tx *state.Tx, orgID string) (*model.Edit, error) {
 		}
 	}
 	e := &model.Edit{}
-	apps, settings := state.Changed[model.ApplicationRow](tx), state.Changed[model.SettingRow](tx)
+	apps := state.Changed[model.ApplicationRow](tx)
+	settings := state.Changed[model.SettingRow](tx)
 	contexts := state.Changed[model.ContextRow](tx)
 	if len(apps) > 0 { // secrets that were generated for a new parameter stay
 		settings = slices.DeleteFunc(settings, func(s state.RowChange[model.SettingRow]) bool { return s.Old == nil && s.New.Generated })
@@ -31,7 +32,8 @@ func recordEdit(tx *state.Tx, orgID string) (*model.Edit, error) {
 	ofOneHost := len(settings) == 0 || cmp.Or(settings[0].New, settings[0].Old).Owner.Level == model.LevelContext
 	switch {
 	case len(contexts) == 1 && len(apps)+len(settings) == 0 && switchesServices(contexts[0]):
-		e.ContextID, e.Owner = contexts[0].New.ID, lookup.OwnerOf(contexts[0].New)
+		e.ContextID = contexts[0].New.ID
+		e.Owner = lookup.OwnerOf(contexts[0].New)
 	case len(contexts) > 0:
 		return nil, nil
 	case len(apps) == 1 && ofOneHost && apps[0].Old != nil && apps[0].New != nil && apps[0].Old.Name == apps[0].New.Name:
@@ -44,7 +46,8 @@ func recordEdit(tx *state.Tx, orgID string) (*model.Edit, error) {
 		if i > 0 && row.Owner != e.Owner {
 			return nil, nil
 		}
-		e.Owner, e.Keys = row.Owner, append(e.Keys, row.Name)
+		e.Owner = row.Owner
+		e.Keys = append(e.Keys, row.Name)
 	}
 	undo := state.Undo(tx, (*model.Change)(nil).Table(), (*model.ChangeCounter)(nil).Table(), (*model.AppliedRow)(nil).Table())
 	var err error
@@ -91,9 +94,11 @@ func fingerprint(r, before state.Reader, e *model.Edit) string {
 	var parts []any
 	declared := sync.OnceValue(func() map[string]lookup.Declared { return lookup.ParameterSchemas(r, e.Owner) })
 	if a, ok := state.Get[model.ApplicationRow](r, e.AppID); ok {
-		doc, files := a.Document, a.Files
+		doc := a.Document
+		files := a.Files
 		if len(a.FileIndexes) > 0 { // they stand for thousands of files
-			doc.Files, files = nil, nil
+			doc.Files = nil
+			files = nil
 		}
 		parts = append(parts, doc, files, a.FileIndexes, a.Manifests)
 	}
@@ -172,6 +177,9 @@ func ReplaceApplication(tx *state.Tx, old model.ApplicationRow) error {
 	if err != nil {
 		return err
 	}
-	old.Object, old.Lock, old.Thumb, old.LastFile = current.Object, current.Lock, current.Thumb, current.LastFile
+	old.Object = current.Object
+	old.Lock = current.Lock
+	old.Thumb = current.Thumb
+	old.LastFile = current.LastFile
 	return applyEdit(tx, old.OrgID, old.ID, false, func() error { return putTemplated(tx, &old) })
 }

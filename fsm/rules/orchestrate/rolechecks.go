@@ -18,7 +18,8 @@ func CheckRoles(tx *state.Tx, orgID string) error {
 	var renamed []string // ids of environments
 	concerned := len(parameterEdits(tx)) > 0 || len(state.Created[model.ApplicationRow](tx)) > 0 || len(state.Changed[model.SettingRow](tx)) > 0
 	for _, e := range state.Changed[model.EnvironmentRow](tx) {
-		if concerned = true; e.Old != nil && e.New != nil && e.Old.Name != e.New.Name {
+		concerned = true
+		if e.Old != nil && e.New != nil && e.Old.Name != e.New.Name {
 			renamed = append(renamed, e.New.ID)
 		}
 	}
@@ -29,9 +30,11 @@ func CheckRoles(tx *state.Tx, orgID string) error {
 		return err
 	}
 	for _, envID := range renamed {
-		was, is := fleet.NewRoleMatcher(tx.Before(), orgID), roleMatcher(tx, orgID)
+		was := fleet.NewRoleMatcher(tx.Before(), orgID)
+		is := roleMatcher(tx, orgID)
 		for _, h := range state.List[model.HostRow](tx.Before(), model.ObjectsOf(envID)) {
-			before, after := was.Match(tx.Before(), h), is.Match(tx.Untracked(), h)
+			before := was.Match(tx.Before(), h)
+			after := is.Match(tx.Untracked(), h)
 			for _, role := range is.Roles {
 				if before[role.ID] != after[role.ID] {
 					return model.Errorf(model.Conflict, "the new name of the environment would change the hosts of the role %q: change its selector first", role.Name)
@@ -134,8 +137,10 @@ func (g *RoleGuard) CheckToken(t *model.EnrollToken) error {
 		if _, taken := state.Get[model.InstanceRow](g.r, h.ID); taken || t.HostID != "" && t.HostID != h.ID {
 			continue
 		}
-		was, is := h, *h
-		if is.Labels = withDefaultLabels(h.Labels, t.Labels); t.TakeOver || t.HostID != "" { // other tokens get no host that has secrets
+		was := h
+		is := *h
+		is.Labels = withDefaultLabels(h.Labels, t.Labels)
+		if t.TakeOver || t.HostID != "" { // other tokens get no host that has secrets
 			was = nil
 		}
 		if err := g.CheckHost(was, &is); err != nil {

@@ -44,7 +44,10 @@ func fillRole(r state.Reader, role *model.RoleRow, doc model.Role) error {
 	if _, err := selector.Parse(doc.Query); err != nil {
 		return model.Errorf(model.Invalid, "q: %v", err)
 	}
-	role.Description, role.Query, role.Labels, role.AppIDs = doc.Description, doc.Query, doc.Labels, nil
+	role.Description = doc.Description
+	role.Query = doc.Query
+	role.Labels = doc.Labels
+	role.AppIDs = nil
 	for _, name := range doc.Applications {
 		app, err := lookup.ByName[model.ApplicationRow](r, role.OrgID, name)
 		if err != nil {
@@ -137,7 +140,9 @@ func planRole(tx *state.Tx, role *model.RoleRow, changesHosts bool, p model.Defe
 	if err := checkRoles(tx, role.OrgID); err != nil || !changesHosts {
 		return err
 	}
-	p.OrgID, p.Kind, p.Owner = role.OrgID, model.DeferredRole, lookup.OwnerOf(role)
+	p.OrgID = role.OrgID
+	p.Kind = model.DeferredRole
+	p.Owner = lookup.OwnerOf(role)
 	if plansRolesDirectly(tx, role.OrgID) {
 		for _, id := range state.Keys[model.HostRow](tx, model.HostsOfOrganization(role.OrgID)) {
 			if err := assignRoles(tx, id, roleCause{plan: &p}); err != nil {
@@ -161,7 +166,8 @@ func planRole(tx *state.Tx, role *model.RoleRow, changesHosts bool, p model.Defe
 	for _, earlier := range state.Created[model.DeferredPlan](tx) {
 		listed += len(earlier.HostIDs)
 	}
-	if p.ManyHosts = listed > maxListedHosts; !p.ManyHosts {
+	p.ManyHosts = listed > maxListedHosts
+	if !p.ManyHosts {
 		p.HostIDs = hosts
 	}
 	return deferPlan(tx, p)
@@ -180,7 +186,8 @@ func checkNoRoleGives(r state.Reader, app *model.ApplicationRow) error {
 // fleetTables returns the tables of roles, and of what the leader records about the states of hosts.
 func fleetTables() []state.TableDef {
 	states := organizationOptions[model.HostStateRow](inClear, state.AuditNothing, func(h *model.HostStateRow) string { return h.OrgID })
-	states.Kind, states.Unmetered = model.EventHostState, true
+	states.Kind = model.EventHostState
+	states.Unmetered = true
 	states.Note = func(_ state.Reader, h *model.HostStateRow) string { return h.Note }
 	return []state.TableDef{
 		objects[model.RoleRow](inClear),

@@ -122,7 +122,9 @@ func TestHostHasApplicationsOfRoleWhileItMatches(t *testing.T) {
 			t.Fatalf("the plan is %s", model.ToJSON(p))
 		}
 		s.Do(write)
-		if a, b := s.HostDoc(s.IDs["h00"]).State, s.HostDoc(s.IDs["h01"]).State; a != model.HostUpdating || b != model.HostReady {
+		a := s.HostDoc(s.IDs["h00"]).State
+		b := s.HostDoc(s.IDs["h01"]).State
+		if a != model.HostUpdating || b != model.HostReady {
 			t.Errorf("the states are %s and %s", a, b)
 		}
 		s.expectShop("h00")
@@ -171,7 +173,8 @@ func TestLabelOfTokenDecidesRolesBeforeFirstChange(t *testing.T) {
 		}
 		a, err := orchestrate.Enroll(tx, rulestest.Enrollment("t", "new", "new"))
 		if err == nil {
-			s.Names, s.IDs["new"] = []string{"new"}, a.HostID
+			s.Names = []string{"new"}
+			s.IDs["new"] = a.HostID
 		}
 		return err
 	})

@@ -11,7 +11,8 @@ import (
 
 func TestTenThousandHostsInTwentyRolesAreListedInTime(t *testing.T) {
 	const budget = 100 * time.Millisecond
-	s, index := roleFleet(t, 10_000), &fleet.Index{}
+	s := roleFleet(t, 10_000)
+	index := &fleet.Index{}
 	index.Get(s.DB.Local(), s.Org)
 	s.expectOnlyHostIsPlanned()
 	fastest := time.Hour
@@ -21,11 +22,13 @@ func TestTenThousandHostsInTwentyRolesAreListedInTime(t *testing.T) {
 		selection, err := index.Get(s.DB.Local(), s.Org).Select("role:r1", fleet.FullAccess())
 		s.Must(err)
 		selection.SortByName()
-		if fastest = min(fastest, time.Since(began)); len(selection.Hosts) != 500 {
+		fastest = min(fastest, time.Since(began))
+		if len(selection.Hosts) != 500 {
 			t.Errorf("the role has %d hosts, want 500", len(selection.Hosts))
 		}
 	}
-	if t.Log("the list took", fastest); fastest > budget {
+	t.Log("the list took", fastest)
+	if fastest > budget {
 		t.Errorf("that is more than %s", budget)
 	}
 }

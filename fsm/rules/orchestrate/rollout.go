@@ -46,15 +46,20 @@ func SetWaves(r state.Reader, ro *model.RolloutRow, w model.Waves, several bool)
 	if w.Check != "" {
 		ro.Author = w.Author
 	} else if !ro.Reverts && defaults.Check != "" { // the check of an edit need not hold before it
-		w.Check, ro.Author = defaults.Check, old.Author
+		w.Check = defaults.Check
+		ro.Author = old.Author
 	}
-	if w.Author = (model.JobActor{}); !ro.Reverts {
+	w.Author = (model.JobActor{})
+	if !ro.Reverts {
 		w.Soak = cmp.Or(w.Soak, defaults.Soak)
 	}
-	w.Batch, w.MaxFailures = cmp.Or(w.Batch, defaults.Batch), cmp.Or(w.MaxFailures, defaults.MaxFailures)
+	w.Batch = cmp.Or(w.Batch, defaults.Batch)
+	w.MaxFailures = cmp.Or(w.MaxFailures, defaults.MaxFailures)
 	// The changes of a site are held until all are planned, so that each host gets one.
-	if w = completeWaves(w); w.Batch != model.BatchAll || w.Canary != "" || w.Verifies() || len(ro.Environments) > 0 || ro.Paced || ro.Site != "" && ro.LastPlan != "" {
-		ro.Waves, ro.Active = w, true
+	w = completeWaves(w)
+	if w.Batch != model.BatchAll || w.Canary != "" || w.Verifies() || len(ro.Environments) > 0 || ro.Paced || ro.Site != "" && ro.LastPlan != "" {
+		ro.Waves = w
+		ro.Active = true
 	}
 }
 
@@ -63,7 +68,8 @@ func completeWaves(w model.Waves) model.Waves {
 	if w.Batch == "" && w.MaxFailures > 0 {
 		w.Batch = defaultBatch
 	}
-	w.Batch, w.MaxFailures = cmp.Or(w.Batch, model.BatchAll), max(w.MaxFailures, 1)
+	w.Batch = cmp.Or(w.Batch, model.BatchAll)
+	w.MaxFailures = max(w.MaxFailures, 1)
 	return w
 }
 
@@ -96,7 +102,9 @@ func BeginRollout(tx *state.Tx, ro *model.RolloutRow, asked model.Waves) (bool, 
 	if err := supersedeActions(tx, ro.OrgID); err != nil {
 		return false, err
 	}
-	changes, plans, titled := OwnChanges(tx), ownPlans(tx), ro.Title != ""
+	changes := OwnChanges(tx)
+	plans := ownPlans(tx)
+	titled := ro.Title != ""
 	switch {
 	case len(plans) > 0:
 		ro.Title = cmp.Or(ro.Title, document.DescribeDeferred(tx, plans[0]).Description)
@@ -115,7 +123,8 @@ func BeginRollout(tx *state.Tx, ro *model.RolloutRow, asked model.Waves) (bool, 
 	if ro.Edit != nil && ro.Edit.ContextID == "" && !titled {
 		ro.Title = describeEdit(tx, ro.Edit)
 	}
-	hosts, samples := countHosts(changes, plans), sampleChanges(tx, ro.OrgID, changes, plans)
+	hosts := countHosts(changes, plans)
+	samples := sampleChanges(tx, ro.OrgID, changes, plans)
 	if err := replaceCorrected(tx, ro, samples); err != nil {
 		return false, err
 	}
@@ -157,7 +166,8 @@ func countHosts(changes []*model.Change, plans []*model.DeferredPlan) int {
 func EnlistOwn(tx *state.Tx, ro *model.RolloutRow) error {
 	for _, p := range ownPlans(tx) {
 		edit := *p
-		edit.Rollout, ro.LastPlan = ro.Key(), p.Key()
+		edit.Rollout = ro.Key()
+		ro.LastPlan = p.Key()
 		if err := state.Put(tx, &edit); err != nil {
 			return err
 		}
@@ -219,8 +229,11 @@ func NewRolloutHost(ro *model.RolloutRow, h *model.HostRow) *model.RolloutHostRo
 // enlist adds a new change to a rollout.
 func enlist(tx *state.Tx, ro *model.RolloutRow, queued *model.Change) error {
 	c := *queued
-	c.Rollout, c.Held = ro.Key(), ro.InWaves()
-	needed, merged, err := true, false, error(nil)
+	c.Rollout = ro.Key()
+	c.Held = ro.InWaves()
+	needed := true
+	merged := false
+	err := error(nil)
 	if ro.Site == "" {
 		needed, err = takeOver(tx, ro, &c)
 	} else {
@@ -236,7 +249,9 @@ func enlist(tx *state.Tx, ro *model.RolloutRow, queued *model.Change) error {
 	if !ok {
 		h, _ := state.Get[model.HostRow](tx, c.HostID) // it has just got the change
 		row = NewRolloutHost(ro, h)
-		row.First, row.Linked, row.Follows = c.OrderNum, ro.Action != nil, ro.Action != nil
+		row.First = c.OrderNum
+		row.Linked = ro.Action != nil
+		row.Follows = ro.Action != nil
 	}
 	switch {
 	case !needed, ro.Action != nil && row.State == model.RolloutFailed: // a retry renders the files again
@@ -244,13 +259,21 @@ func enlist(tx *state.Tx, ro *model.RolloutRow, queued *model.Change) error {
 	case ro.Action != nil && row.State == model.RolloutRunning:
 		c.Held = false
 	case ro.Action != nil && row.State != model.RolloutPending: // a link gives it another turn
-		c.Held, row.State, row.Follows, row.Changes, row.Reason, row.Ended = true, model.RolloutPending, true, nil, "", time.Time{}
+		c.Held = true
+		row.State = model.RolloutPending
+		row.Follows = true
+		row.Changes = nil
+		row.Reason = ""
+		row.Ended = time.Time{}
 	case ro.Action != nil || c.Held:
-		c.Held, row.State = true, model.RolloutPending
+		c.Held = true
+		row.State = model.RolloutPending
 	default:
-		row.State, row.Started = model.RolloutRunning, tx.Now()
+		row.State = model.RolloutRunning
+		row.Started = tx.Now()
 	}
-	row.Changes, row.Idle = append(row.Changes, c.OrderNum), false
+	row.Changes = append(row.Changes, c.OrderNum)
+	row.Idle = false
 	return cmp.Or(state.Put(tx, row), state.Put(tx, &c))
 }
 
@@ -275,7 +298,8 @@ func WithdrawChanges(tx *state.Tx, ro *model.RolloutRow, hostID string) error {
 		if c.Order != "" || ro.Outcome == model.RolloutReverted && c.Rollout == model.RolloutKey(ro.OrgID, ro.ReplacedBy) {
 			continue
 		}
-		reason, own := "", applicationsOf(lookup.WithTasks(tx, c))
+		reason := ""
+		own := applicationsOf(lookup.WithTasks(tx, c))
 		switch {
 		case c.Rollout == ro.Key():
 			apps = append(apps, own...)

@@ -24,7 +24,8 @@ func SealKeyOf(r state.Reader, orgID string) (model.SealKey, error) {
 	newest := d.Versions[len(d.Versions)-1]
 	doc := model.SealKey{ID: newest.ID, Created: model.FormatTime(newest.Created), ClusterKey: newest.By, Rotating: len(d.Versions) > 1}
 	if keys, ok := state.Get[model.OrgKey](r, orgID); ok {
-		doc.Generation, doc.AgentsWithOldKeys = keys.Public.Generation, agents.AgentsWithOldKeys(r, orgID)
+		doc.Generation = keys.Public.Generation
+		doc.AgentsWithOldKeys = agents.AgentsWithOldKeys(r, orgID)
 	}
 	return doc, nil
 }

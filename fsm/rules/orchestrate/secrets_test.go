@@ -34,8 +34,9 @@ func TestNoRowShowsARenderedSecret(t *testing.T) {
 	if got, ok := state.Content(w.DB.Local(), w.Org, digest); !ok || string(got) != rendered || digest != state.Digest([]byte(rendered)) {
 		t.Fatalf("rendered %q, %v", got, ok)
 	}
-	rows, changes := 0, 0
-	if err := state.Rows(w.DB.Local(), func(r state.RawRow) error {
+	rows := 0
+	changes := 0
+	err := state.Rows(w.DB.Local(), func(r state.RawRow) error {
 		rows++
 		if r.Table == "change" {
 			changes++
@@ -46,7 +47,8 @@ func TestNoRowShowsARenderedSecret(t *testing.T) {
 			}
 		}
 		return nil
-	}); err != nil || rows < 10 || changes == 0 {
+	})
+	if err != nil || rows < 10 || changes == 0 {
 		t.Errorf("%d rows and %d changes were looked at, %v", rows, changes, err)
 	}
 }

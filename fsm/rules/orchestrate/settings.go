@@ -15,7 +15,8 @@ import (
 
 // createSettings stores the embedded settings of a new owner. No handlers run, since nothing is below it yet.
 func createSettings(tx *state.Tx, o model.Owner, docs []model.Setting) error {
-	seen, at := map[string]bool{}, newSettingWriter(tx, o)
+	seen := map[string]bool{}
+	at := newSettingWriter(tx, o)
 	for _, doc := range docs {
 		if seen[doc.Key] {
 			return model.Errorf(model.Invalid, "setting %q is given twice: keep one", doc.Key)
@@ -78,7 +79,8 @@ func (p *settingWriter) put(tx *state.Tx, doc model.Setting, old *model.SettingR
 		row.Schema = nil
 	}
 	if old != nil {
-		row.ID, row.Version = old.ID, old.Version+1
+		row.ID = old.ID
+		row.Version = old.Version + 1
 	} else {
 		row.ID = model.NewID()
 	}
@@ -98,7 +100,8 @@ func (p *settingWriter) fillValue(tx *state.Tx, doc *model.Setting, old *model.S
 	case doc.Hosts != "":
 		return true, p.fillHostList(tx, doc, old)
 	case doc.Generate > 0:
-		doc.Value, doc.Schema = generateSecret(tx, doc.Key, doc.Generate), model.SecretSchema(doc.Schema)
+		doc.Value = generateSecret(tx, doc.Key, doc.Generate)
+		doc.Schema = model.SecretSchema(doc.Schema)
 	case doc.Sealed != "":
 		doc.Schema = model.SecretSchema(doc.Schema)
 		if old != nil && old.Sealed == doc.Sealed { // its owner may have been renamed since
@@ -240,10 +243,14 @@ func UpdateSetting(tx *state.Tx, o model.Owner, key string, patch []byte, t Trig
 func replaceSource(doc *model.Setting, sent model.Setting) {
 	supplied := sent.Hosts != "" || sent.Sealed != "" || sent.Generate != 0
 	if supplied {
-		doc.Value, doc.Link, doc.Property, doc.Version = sent.Value, sent.Link, sent.Property, sent.Version
+		doc.Value = sent.Value
+		doc.Link = sent.Link
+		doc.Property = sent.Property
+		doc.Version = sent.Version
 	}
 	if supplied || len(sent.Value) > 0 && string(sent.Value) != lookup.Mask || sent.Link != "" || sent.Property != "" {
-		doc.Hosts, doc.Sealed = sent.Hosts, sent.Sealed
+		doc.Hosts = sent.Hosts
+		doc.Sealed = sent.Sealed
 	}
 }
 
@@ -268,12 +275,14 @@ func BulkSettings(tx *state.Tx, o model.Owner, docs []model.Setting, noDelete bo
 	if err := checkOwner(tx, o); err != nil {
 		return err
 	}
-	keys, listed := make([]string, 0, len(docs)), make(map[string]struct{}, len(docs))
+	keys := make([]string, 0, len(docs))
+	listed := make(map[string]struct{}, len(docs))
 	for _, doc := range docs {
 		if _, twice := listed[doc.Key]; twice {
 			return model.Errorf(model.Invalid, "setting %q is given twice: keep one", doc.Key)
 		}
-		keys, listed[doc.Key] = append(keys, doc.Key), struct{}{}
+		keys = append(keys, doc.Key)
+		listed[doc.Key] = struct{}{}
 	}
 	var deleted []string
 	if !noDelete { // otherwise concurrent writes of other keys do not conflict
@@ -323,7 +332,8 @@ func moveLinks(tx *state.Tx, orgID, was, is string) error {
 
 // pointLinksIntoCopy changes the links that the transaction created: those that lead to or below the original lead into its copy.
 func pointLinksIntoCopy(tx *state.Tx, original, copied state.Row) error {
-	was, is := lookup.Path(tx, original), lookup.Path(tx, copied)
+	was := lookup.Path(tx, original)
+	is := lookup.Path(tx, copied)
 	for _, l := range AddedLinks(tx) {
 		if !strings.HasPrefix(l.New.Link, was+"/") {
 			continue

@@ -53,7 +53,8 @@ func TestValuesMatchTheirSchemas(t *testing.T) {
 			return orchestrate.BulkSettings(tx, o, []model.Setting{s}, true, orchestrate.Trigger{Handlers: true})
 		}
 	}
-	org, ctx := w.Owner(model.LevelOrganization, w.Org), w.Context(host, "one")
+	org := w.Owner(model.LevelOrganization, w.Org)
+	ctx := w.Context(host, "one")
 	w.Do(set(org, `{"key": "port", "value": 9007199254740993}`))
 	w.Do(set(ctx, `{"key": "port", "value": "8080"}`)) // a string that reads as what is required
 	w.Refused(model.Invalid, `setting "port": the value does not match parameter "The port" of application "one": it must be at least 1`, set(ctx, `{"key": "port", "value": 0}`))
@@ -95,7 +96,8 @@ func TestBulkWritesOfOtherKeysAreNoConflict(t *testing.T) {
 			}
 			tries := 0
 			w.Do(func(tx *state.Tx) error {
-				if tries++; tries == 1 {
+				tries++
+				if tries == 1 {
 					if err := w.DB.Inject(one("b")); err != nil {
 						return err
 					}

@@ -77,7 +77,8 @@ func supersedeActions(tx *state.Tx, orgID string) error {
 
 // writtenSubjects returns, by host, the subjects of the actions that would have written the same as a transaction.
 func writtenSubjects(tx *state.Tx) map[string][]string {
-	r, written := tx.Untracked(), map[string][]string{}
+	r := tx.Untracked()
+	written := map[string][]string{}
 	add := func(hostID string, differs bool, a model.HostAction) {
 		if differs {
 			written[hostID] = append(written[hostID], a.Subjects()...)
@@ -92,8 +93,10 @@ func writtenSubjects(tx *state.Tx) map[string][]string {
 	}
 	for _, c := range state.Changed[model.ContextRow](tx) {
 		ctx := cmp.Or(c.New, c.Old)
-		app, whole := lookup.ApplicationName(r, ctx.AppID), c.Old == nil || c.New == nil
-		if add(ctx.HostID, whole, model.HostAction{Action: "install", Application: app}); !whole {
+		app := lookup.ApplicationName(r, ctx.AppID)
+		whole := c.Old == nil || c.New == nil
+		add(ctx.HostID, whole, model.HostAction{Action: "install", Application: app})
+		if !whole {
 			add(ctx.HostID, true, model.HostAction{Action: "configure", Application: app, Services: switchedServices(c.Old, c.New)})
 		}
 	}
@@ -110,7 +113,8 @@ func writtenSubjects(tx *state.Tx) map[string][]string {
 		}
 	}
 	for _, c := range state.Changed[model.InstanceRow](tx) {
-		hostID, whole := cmp.Or(c.New, c.Old).HostID, c.Old == nil || c.New == nil
+		hostID := cmp.Or(c.New, c.Old).HostID
+		whole := c.Old == nil || c.New == nil
 		add(hostID, whole || c.Old.ID != c.New.ID, model.HostAction{Action: "destroy"})
 		add(hostID, !whole && !reflect.DeepEqual(c.Old.Lock, c.New.Lock), model.HostAction{Action: "lock"})
 	}

@@ -14,14 +14,16 @@ var ErrSuspended = errors.New("the organization is suspended")
 
 // Suspend suspends an organization, or replaces the reason of its suspension. Error: Invalid.
 func Suspend(tx *state.Tx, org *model.OrganizationRow, reason string) (model.Suspension, error) {
-	o, s := *org, model.Suspension{Reason: reason, Since: tx.Now()}
+	o := *org
+	s := model.Suspension{Reason: reason, Since: tx.Now()}
 	if err := s.Validate(); err != nil {
 		return s, err
 	}
 	if o.Suspended != nil {
 		s.Since = o.Suspended.Since
 	}
-	o.Suspended, o.Version = &s, o.Version+1
+	o.Suspended = &s
+	o.Version = o.Version + 1
 	return s, cmp.Or(state.Put(tx, &o), notify.Log(tx, model.NotificationLogOf(o.ID), "", "", "the organization was suspended: "+reason))
 }
 
@@ -31,6 +33,8 @@ func Resume(tx *state.Tx, org *model.OrganizationRow) error {
 		return model.Errorf(model.Conflict, "organization %q is not suspended", org.Name)
 	}
 	o := *org
-	o.Suspended, o.Resumed, o.Version = nil, tx.Now(), o.Version+1
+	o.Suspended = nil
+	o.Resumed = tx.Now()
+	o.Version = o.Version + 1
 	return cmp.Or(state.Put(tx, &o), notify.Log(tx, model.NotificationLogOf(o.ID), "", "", "the organization was resumed"))
 }

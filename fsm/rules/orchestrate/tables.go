@@ -206,7 +206,8 @@ func notApplied() state.TableDef {
 
 // onDisk puts a table that grows with time on disk, except for the rows in ranges that begin with one of open.
 func onDisk[T any](o state.TableOptions[T], open ...string) state.TableOptions[T] {
-	o.OnDisk, o.Open = true, open
+	o.OnDisk = true
+	o.Open = open
 	return o
 }
 

@@ -33,7 +33,8 @@ func corrects(c *model.Change, earlier []string) (some, all bool) {
 	for _, key := range earlier {
 		written := key != many(key) && slices.Contains(c.Keys, key)
 		perhaps := slices.ContainsFunc(c.Keys, func(own string) bool { return own == many(key) || key == many(own) })
-		some, all = some || written || perhaps, all && written
+		some = some || written || perhaps
+		all = all && written
 	}
 	return some, all
 }
@@ -46,14 +47,17 @@ func unsentBefore(r state.Reader, c *model.Change) (earlier []*model.Change, n i
 		return nil, 0
 	}
 	a, enrolled := state.Find[model.Agent](r, model.AgentOfHost(c.HostID))
-	offline, waits := enrolled && agents.Offline(r, a), false
+	offline := enrolled && agents.Offline(r, a)
+	waits := false
 	for _, e := range open {
 		if e.Order != "" || e.OrderNum >= c.OrderNum {
 			continue
 		}
 		waits = waits || agents.Withheld(r, e) != ""
-		if e = lookup.WithTasks(r, e); slices.Contains(applicationsOf(e), c.Tasks[0].Origin.Application) {
-			if earlier = append(earlier, e); !waits && (!offline || plan.RunsPrograms(e.Tasks)) {
+		e = lookup.WithTasks(r, e)
+		if slices.Contains(applicationsOf(e), c.Tasks[0].Origin.Application) {
+			earlier = append(earlier, e)
+			if !waits && (!offline || plan.RunsPrograms(e.Tasks)) {
 				n = len(earlier)
 			}
 		}
@@ -135,15 +139,18 @@ func takeOver(tx *state.Tx, ro *model.RolloutRow, queued *model.Change) (needed 
 		case ro.Reverts && old != nil && e.Rollout == old.Rollout:
 			err = agents.DeleteUnsent(tx, e, model.RolloutCanceled, "reverted before its turn")
 		default:
-			lists, c.Keys = append(lists, e.Tasks), slices.Concat(c.Keys, e.Keys)
-			c.Retries, c.Warnings = cmp.Or(c.Retries, e.Retries), slices.Concat(c.Warnings, e.Warnings)
+			lists = append(lists, e.Tasks)
+			c.Keys = slices.Concat(c.Keys, e.Keys)
+			c.Retries = cmp.Or(c.Retries, e.Retries)
+			c.Warnings = slices.Concat(c.Warnings, e.Warnings)
 			err = agents.DeleteUnsent(tx, e, model.RolloutSkipped, "rollout "+ro.ID+" took over")
 		}
 	}
 	if err != nil || len(lists) == 0 {
 		return needed, err
 	}
-	c.Keys, c.Warnings = union(c.Keys), union(c.Warnings)
+	c.Keys = union(c.Keys)
+	c.Warnings = union(c.Warnings)
 	c.Tasks = plan.JoinTasks(append(lists, c.Tasks)...)
 	err = agents.CreateChange(tx, c)
 	*queued = *c
@@ -161,7 +168,8 @@ func remainingWork(tx *state.Tx, ro *model.RolloutRow, old *model.RolloutHostRow
 		if e.OrderNum >= c.OrderNum {
 			continue
 		}
-		if e = lookup.WithTasks(tx, e); !slices.Contains(applicationsOf(e), c.Tasks[0].Origin.Application) {
+		e = lookup.WithTasks(tx, e)
+		if !slices.Contains(applicationsOf(e), c.Tasks[0].Origin.Application) {
 			continue
 		}
 		needed = needed || e.Rollout != old.Rollout
@@ -171,7 +179,9 @@ func remainingWork(tx *state.Tx, ro *model.RolloutRow, old *model.RolloutHostRow
 			if err := storeContents(tx, ro.OrgID, rest); err != nil {
 				return nil, false, err
 			}
-			lists, c.Retries, c.Secrets = append(lists, rest.Tasks), e.ID, model.AddOwners(c.Secrets, rest.Secrets)
+			lists = append(lists, rest.Tasks)
+			c.Retries = e.ID
+			c.Secrets = model.AddOwners(c.Secrets, rest.Secrets)
 		}
 	}
 	return lists, needed, nil
@@ -190,7 +200,8 @@ func sampleChanges(tx *state.Tx, orgID string, changes []*model.Change, plans []
 		return samples
 	}
 	for _, p := range plans {
-		scope, seen := plan.NewScope(tx.Before(), r, p), map[string]bool{}
+		scope := plan.NewScope(tx.Before(), r, p)
+		seen := map[string]bool{}
 		for _, ctx := range scope.Contexts() {
 			others := unreachedBy(r, ctx.HostID)
 			if others == "" || seen[ctx.AppID+others] {
@@ -244,7 +255,9 @@ func replaceCorrected(tx *state.Tx, ro *model.RolloutRow, samples []*model.Chang
 		return nil
 	}
 	old, _ := state.Edit[model.RolloutRow](tx, found[i].Key())
-	ro.Replaces, old.ReplacedBy, old.Outcome = old.ID, ro.ID, model.RolloutReplaced
+	ro.Replaces = old.ID
+	old.ReplacedBy = ro.ID
+	old.Outcome = model.RolloutReplaced
 	return state.Put(tx, old)
 }
 
@@ -307,7 +320,8 @@ func slowDown(r state.Reader, ro, other *model.RolloutRow, hosts int, carried ..
 	if other.InWaves() {
 		limits := other.Waves
 		if ro.Reverts { // as in SetWaves
-			limits.Check, limits.Soak = "", ""
+			limits.Check = ""
+			limits.Soak = ""
 		}
 		if ro.Waves.Check == "" && limits.Check != "" {
 			ro.Author = other.Author
@@ -317,7 +331,9 @@ func slowDown(r state.Reader, ro, other *model.RolloutRow, hosts int, carried ..
 			there := min(hosts, len(state.Keys[model.HostRow](r, model.ObjectsOf(id))))
 			own[id] = ro.WavesIn(id).Stricter(other.WavesIn(id), there)
 		}
-		ro.Waves, ro.Environments, ro.Active = ro.Waves.Stricter(limits, hosts), own, true
+		ro.Waves = ro.Waves.Stricter(limits, hosts)
+		ro.Environments = own
+		ro.Active = true
 	}
 	ro.Carries = union(ro.Carries, carried)
 }
@@ -325,7 +341,8 @@ func slowDown(r state.Reader, ro, other *model.RolloutRow, hosts int, carried ..
 // InheritWaves gives the rollout of an action the limits of the rollouts whose edits a transaction takes to hosts. Error: Conflict (one
 // is paused).
 func InheritWaves(tx *state.Tx, ro *model.RolloutRow) error {
-	changes, plans := OwnChanges(tx), ownPlans(tx)
+	changes := OwnChanges(tx)
+	plans := ownPlans(tx)
 	samples := sampleChanges(tx, ro.OrgID, changes, plans)
 	if len(samples) == 0 {
 		return nil

@@ -65,7 +65,8 @@ func TestTokenForHostEnrollsOnlyThatHost(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
 	w.App(rulestest.WebApp)
-	db, gone := describeHost(w, "db"), describeHost(w, "moved")
+	db := describeHost(w, "db")
+	gone := describeHost(w, "moved")
 	w.Set(w.Owner(model.LevelHost, db), model.Setting{Key: "pass", Value: json.RawMessage(`"s3cret"`)})
 	bind := func(token, host string, uses int, takeOver bool) func(tx *state.Tx) error {
 		w.Token(token, uses, time.Time{})

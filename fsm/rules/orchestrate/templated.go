@@ -89,7 +89,8 @@ func updateTemplated(tx *state.Tx, k model.TemplatedRow, merge func() (name stri
 	if err := checkUnlocked(k); err != nil {
 		return err
 	}
-	files, parameters := *k.FileList(), *k.ParameterList()
+	files := *k.FileList()
+	parameters := *k.ParameterList()
 	name, err := merge()
 	if err != nil {
 		return err
@@ -131,7 +132,8 @@ func completeParts(k model.TemplatedRow) {
 		st.Version = p.Version
 		params[p.Name] = st
 	}
-	base.Files, base.Parameters = files, params
+	base.Files = files
+	base.Parameters = params
 }
 
 // copyParts copies the contents of files and the picture to a clone.

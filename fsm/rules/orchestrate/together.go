@@ -51,7 +51,8 @@ func Together(tx *state.Tx, orgID, site string, writes func() error) error {
 	if err == nil {
 		err = resolveHostLists(tx, orgID)
 	}
-	if c.active = false; err != nil {
+	c.active = false
+	if err != nil {
 		return err
 	}
 	return withGenerated(tx, state.Created[model.ContextRow](tx), func() error {
@@ -129,7 +130,8 @@ func ofSameSite(a, b *model.RolloutRow) bool { return a.Site != "" && a.Site == 
 // mergeForSite is takeOver for the rollout of a site. If the host has an unsent change in it already, that gets the tasks of queued, which is
 // deleted, and merged is true.
 func mergeForSite(tx *state.Tx, ro *model.RolloutRow, queued *model.Change) (merged bool, err error) {
-	c, into := lookup.WithTasks(tx, queued), unsentIn(tx, ro, queued.HostID)
+	c := lookup.WithTasks(tx, queued)
+	into := unsentIn(tx, ro, queued.HostID)
 	var lists [][]model.Task
 	if into == nil {
 		if lists, err = takeOverSite(tx, ro, c); err != nil {
@@ -142,13 +144,16 @@ func mergeForSite(tx *state.Tx, ro *model.RolloutRow, queued *model.Change) (mer
 		}
 	}
 	if into == nil {
-		c.Description, c.Tasks = ro.Title, plan.JoinTasks(append(lists, c.Tasks)...)
+		c.Description = ro.Title
+		c.Tasks = plan.JoinTasks(append(lists, c.Tasks)...)
 		err = agents.CreateChange(tx, c)
 		*queued = *c
 		return false, err
 	}
-	into.Tasks, into.Secrets = plan.JoinTasks(into.Tasks, c.Tasks), model.AddOwners(into.Secrets, c.Secrets)
-	into.Keys, into.Warnings = union(into.Keys, c.Keys), union(into.Warnings, c.Warnings)
+	into.Tasks = plan.JoinTasks(into.Tasks, c.Tasks)
+	into.Secrets = model.AddOwners(into.Secrets, c.Secrets)
+	into.Keys = union(into.Keys, c.Keys)
+	into.Warnings = union(into.Warnings, c.Warnings)
 	state.Delete[model.Change](tx, c.ID)
 	return true, cmp.Or(agents.CreateChange(tx, into), freeNumbers(tx, c.HostID))
 }
@@ -182,10 +187,14 @@ func takeOverSite(tx *state.Tx, ro *model.RolloutRow, c *model.Change) (lists []
 		case earlier.Done && stopped && of.ID == ro.Replaces:
 			h, _ := state.Get[model.HostRow](tx, c.HostID)
 			rest := plan.Retry(tx, h, earlier, true)
-			lists, c.Retries, c.Secrets = append(lists, rest.Tasks), earlier.ID, model.AddOwners(c.Secrets, rest.Secrets)
+			lists = append(lists, rest.Tasks)
+			c.Retries = earlier.ID
+			c.Secrets = model.AddOwners(c.Secrets, rest.Secrets)
 			err = storeContents(tx, ro.OrgID, rest)
 		case !earlier.Done && (stopped || slices.ContainsFunc(own, func(name string) bool { return slices.Contains(apps, name) })):
-			lists, apps, c.Keys = append(lists, earlier.Tasks), append(apps, own...), union(c.Keys, earlier.Keys)
+			lists = append(lists, earlier.Tasks)
+			apps = append(apps, own...)
+			c.Keys = union(c.Keys, earlier.Keys)
 			err = agents.DeleteUnsent(tx, earlier, model.RolloutSkipped, "rollout "+ro.ID+" took over")
 		}
 		if err != nil {

@@ -112,11 +112,13 @@ func TestContentsOfATreeAreCountedAndDeleted(t *testing.T) {
 	if n := committed(w, w.PutTree(id, "large", large, "a", "new")); n > 4096 {
 		t.Errorf("a small difference commits %d bytes", n)
 	}
-	if collectContents(w); !stores(w, large) || !stores(w, "new") || stores(w, "old") {
+	collectContents(w)
+	if !stores(w, large) || !stores(w, "new") || stores(w, "old") {
 		t.Error("the stored contents are not those of the last upload")
 	}
 	w.Do(patchApplication(w, id, `{"handlers":[],"trees":[]}`))
-	if collectContents(w); stores(w, large) {
+	collectContents(w)
+	if stores(w, large) {
 		t.Error("a content outlives its tree")
 	}
 }
@@ -127,7 +129,8 @@ func TestManifestKeepsItsContentsIfAFileHadTheSameBytes(t *testing.T) {
 	id := w.App(withTree)
 	w.Content(id, "own", string(model.ToJSON([]model.TreeEntry{{Path: "a", Mode: 0o644, Digest: state.Digest([]byte("needed"))}})))
 	w.Do(w.PutTree(id, "a", "needed"))
-	if collectContents(w); !stores(w, "needed") {
+	collectContents(w)
+	if !stores(w, "needed") {
 		t.Error("a content of the tree was deleted")
 	}
 }

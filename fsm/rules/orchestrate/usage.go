@@ -15,7 +15,8 @@ func checkByteQuota(tx *state.Tx) error {
 		if err := state.GrowthRefused(tx); err != nil {
 			return err
 		}
-		q, has := QuotaOf(tx.Before(), org), state.StoredBytes(tx, org)
+		q := QuotaOf(tx.Before(), org)
+		has := state.StoredBytes(tx, org)
 		if has+more > int64(q.Bytes) {
 			return model.Errorf(model.Forbidden, "the organization's quota for bytes is %d, it has %d and this would add %d: remove some, or ask an administrator of the site for more", q.Bytes, has, more)
 		}

@@ -25,11 +25,12 @@ func TestStoredBytesMatchTheRows(t *testing.T) {
 	ids := map[string]string{}
 	do := func(f func(tx *state.Tx) error) (grown map[string]int64) {
 		t.Helper()
-		if err := db.Update(t.Context(), func(tx *state.Tx) error {
+		err := db.Update(t.Context(), func(tx *state.Tx) error {
 			err := f(tx)
 			grown = state.StorageGrowth(tx)
 			return err
-		}); err != nil && model.CodeOf(err) == model.Internal {
+		})
+		if err != nil && model.CodeOf(err) == model.Internal {
 			t.Fatal(err)
 		} else if err != nil {
 			grown = nil

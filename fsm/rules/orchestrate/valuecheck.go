@@ -110,7 +110,8 @@ func checkLinkCycle(r state.Reader, row *model.SettingRow) error {
 			}
 			return model.Errorf(model.Invalid, "setting %q: its link leads to itself: %s: change one of them", row.Name, strings.Join(names, " -> "))
 		}
-		if way = append(way, at); len(way) > plan.MaxLinks {
+		way = append(way, at)
+		if len(way) > plan.MaxLinks {
 			return model.Errorf(model.Invalid, "setting %q: its link passes through more than %d links: link to the value itself", row.Name, plan.MaxLinks)
 		}
 		t, err := model.ParseLink(at.Link)

@@ -105,7 +105,8 @@ func Retry(r state.Reader, h *model.HostRow, old *model.Change, skipInterrupted 
 	now := map[int]int{} // new orderNum by old
 	renderers := map[string]*Renderer{}
 	_, declared := declarations(r, h.ID, "")
-	obsolete, kept := listObsolete(old, declared), keptByFailed(r, h.ID, "")
+	obsolete := listObsolete(old, declared)
+	kept := keptByFailed(r, h.ID, "")
 	for i := range old.Tasks {
 		t := old.Tasks[i]
 		if t.Collection == collectionApplications {
@@ -165,8 +166,14 @@ func listObsolete(old *model.Change, declared map[resourceKey]int) map[resourceK
 
 // resetTask returns a task as if it had never run.
 func resetTask(t model.Task, num int) model.Task {
-	t.OrderNum, t.Status = num, model.TaskPending
-	t.Error, t.Output, t.Interrupted, t.Changed, t.Reported, t.Undone = "", "", false, false, false, false
+	t.OrderNum = num
+	t.Status = model.TaskPending
+	t.Error = ""
+	t.Output = ""
+	t.Interrupted = false
+	t.Changed = false
+	t.Reported = false
+	t.Undone = false
 	return t
 }
 
@@ -209,7 +216,11 @@ func replan(r state.Reader, h *model.HostRow, t *model.Task, renderers map[strin
 		return nil, nil, false
 	}
 	is := p.draft.Tasks[0]
-	t.Want, t.Content, t.Inputs, t.Fail, t.Secret = is.Want, is.Content, is.Inputs, is.Fail, is.Secret
+	t.Want = is.Want
+	t.Content = is.Content
+	t.Inputs = is.Inputs
+	t.Fail = is.Fail
+	t.Secret = is.Secret
 	content, ok := p.draft.Contents[0]
 	return content, p.draft.Secrets, ok
 }

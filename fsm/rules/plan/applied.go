@@ -78,7 +78,9 @@ func (u Unapplied) Sentence() string {
 // NotApplied compares the description of a host with what its machine has got. It renders all files of the host. A resource that several
 // applications declare is applied if it is as one of them says. Contradictions between them come first in the result.
 func NotApplied(r state.Reader, a *model.AppliedRow) []Unapplied {
-	applied, declared, matches := lastTasks(r, a), map[resourceKey]bool{}, map[resourceKey]bool{}
+	applied := lastTasks(r, a)
+	declared := map[resourceKey]bool{}
+	matches := map[resourceKey]bool{}
 	var keys []resourceKey
 	first := map[resourceKey]Unapplied{}
 	var out []Unapplied
@@ -88,7 +90,8 @@ func NotApplied(r state.Reader, a *model.AppliedRow) []Unapplied {
 			continue
 		}
 		whole := Unapplied{Origin: model.Origin{Application: p.app.Name, Type: collectionApplications, Name: p.app.Name}, Title: "application " + p.app.Name}
-		if whole.Why = heldFacts(r, ctx); whole.Why != "" {
+		whole.Why = heldFacts(r, ctx)
+		if whole.Why != "" {
 			out = append(out, whole)
 		}
 		if p.failed != nil {
@@ -112,7 +115,8 @@ func NotApplied(r state.Reader, a *model.AppliedRow) []Unapplied {
 				if t.Secret {
 					u.Secret = d.Secrets
 				}
-				keys, first[key] = append(keys, key), u
+				keys = append(keys, key)
+				first[key] = u
 			}
 			declared[key] = true
 		}
@@ -215,15 +219,20 @@ func (p *planner) removeLeftovers() map[string][]int {
 			}
 		}
 	}
-	byApp, ids := map[string][]model.Resource{}, map[string]string{}
+	byApp := map[string][]model.Resource{}
+	ids := map[string]string{}
 	for _, t := range inOrderOfRun(left) {
 		byApp[t.Origin.Application] = append(byApp[t.Origin.Application], leftoverOf(t))
 		ids[t.Origin.Application] = t.AppID
 	}
 	files := map[string][]int{}
 	for _, name := range slices.Sorted(maps.Keys(byApp)) {
-		p.ctx, p.app, p.failed = &model.ContextRow{}, &model.ApplicationRow{}, nil // the application may be deleted
-		p.app.Name, p.app.ID = name, ids[name]
+		// The application may be deleted.
+		p.ctx = &model.ContextRow{}
+		p.app = &model.ApplicationRow{}
+		p.failed = nil
+		p.app.Name = name
+		p.app.ID = ids[name]
 		removal := p.beginRemoval((&owed{leftovers: byApp[name]}).withLeftovers(nil), edited)
 		removal.finish()
 		files[ids[name]] = removal.files
@@ -241,7 +250,8 @@ const maxNamed = 3
 // Summarize returns one short text about resources that are not applied, which all who may read the host may see.
 func Summarize(all []Unapplied) string {
 	if len(all) > 0 && all[0].Conflict {
-		text, rest := all[0].Why, slices.DeleteFunc(slices.Clone(all), func(u Unapplied) bool { return u.Conflict })
+		text := all[0].Why
+		rest := slices.DeleteFunc(slices.Clone(all), func(u Unapplied) bool { return u.Conflict })
 		if len(rest) > 0 {
 			text += "; " + Summarize(rest)
 		}

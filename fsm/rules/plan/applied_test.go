@@ -179,7 +179,8 @@ func TestManySettingsOfManyHostsFitOneCommit(t *testing.T) {
 	for i := range 40 {
 		w.Host(fmt.Sprint("n", i), "site")
 	}
-	env, all := w.Owner(model.LevelEnvironment, w.Env), []model.Setting{rulestest.PlainSetting("name", "1")}
+	env := w.Owner(model.LevelEnvironment, w.Env)
+	all := []model.Setting{rulestest.PlainSetting("name", "1")}
 	for i := range 100 {
 		all = append(all, rulestest.PlainSetting(fmt.Sprint("key", i), "1"))
 	}
@@ -196,11 +197,13 @@ func TestManySettingsOfManyHostsFitOneCommit(t *testing.T) {
 // After random writes, of which some are not sent, fail or are deleted, a host is in sync exactly if a simulated machine has its files.
 func TestHostIsInSyncOnlyIfItsMachineIs(t *testing.T) {
 	t.Parallel()
-	w, rnd := rulestest.NewSynced(t), rand.New(rand.NewPCG(1, 2))
+	w := rulestest.NewSynced(t)
+	rnd := rand.New(rand.NewPCG(1, 2))
 	described := func() map[string]string {
 		return map[string]string{"/etc/a": state.Digest([]byte(w.Rendered(w.HostID, "site", "a"))), "/etc/b": state.Digest([]byte(w.Rendered(w.HostID, "site", "b")))}
 	}
-	machine, seen := described(), map[bool]int{}
+	machine := described()
+	seen := map[bool]int{}
 	for round := range 300 {
 		for range 1 + rnd.IntN(3) {
 			s := rulestest.PlainSetting([]string{"port", "name"}[rnd.IntN(2)], fmt.Sprint(600*rnd.IntN(3)))

@@ -53,7 +53,8 @@ func textOf(value json.RawMessage) (text string) {
 
 // SoftwareOf returns the packages of a host's applications, and their services that are not disabled.
 func SoftwareOf(r state.Reader, host *model.HostRow) (packages, services []string) {
-	packages, services = []string{}, []string{}
+	packages = []string{}
+	services = []string{}
 	for _, ctx := range lookup.Contexts(r, host.OrgID, host.ID) {
 		app, ok := ApplicationOn(r, ctx)
 		if !ok {
@@ -117,7 +118,8 @@ func (m *machineData) inheritHardware() {
 	for key := range defaultHardware() {
 		value, ok := m.platform.vars[key]
 		if ok && m.platform.sources[key].Owner.ID != "" && m.distribution.sources[key].Owner.ID == "" {
-			m.distribution.vars[key], m.distribution.sources[key] = value, m.platform.sources[key]
+			m.distribution.vars[key] = value
+			m.distribution.sources[key] = m.platform.sources[key]
 		}
 	}
 }
@@ -133,11 +135,13 @@ func (m *machineData) with(settings variables, token string) variables {
 			urls[name] = m.boot.FileURL(name)
 		}
 	}
-	id, mode := m.host.ID, "create"
+	id := m.host.ID
+	mode := "create"
 	i, exists := state.Get[model.InstanceRow](m.r, m.host.ID)
 	enabled := textOf(m.distribution.vars[model.ProvisionAgent]) != model.AgentNone
 	if exists {
-		id, enabled = cmp.Or(m.boot.machineID, i.ID), !i.Agentless
+		id = cmp.Or(m.boot.machineID, i.ID)
+		enabled = !i.Agentless
 	}
 	if exists && !i.Provisioning || textOf(m.distribution.vars[model.FlavorImage]) != "" {
 		mode = "define"
@@ -250,7 +254,8 @@ func (m *machineData) fillSpellings() {
 			return d.vars[name] == nil || name != key && m.rank(name) == 0 // an application may have a setting "kernel"
 		})
 		if answers := textOf(d.vars[model.FlavorConfig]); len(set) == 0 && key == model.FlavorArgs && answers != "" {
-			d.vars[key], d.derived[key] = model.ToJSON("text ks="+m.boot.FileURL(answers)+" inst.ks="+m.boot.FileURL(answers)), machineSources(m.r, m.host)
+			d.vars[key] = model.ToJSON("text ks=" + m.boot.FileURL(answers) + " inst.ks=" + m.boot.FileURL(answers))
+			d.derived[key] = machineSources(m.r, m.host)
 			set = []string{key}
 		}
 		if len(set) == 0 {
@@ -258,7 +263,9 @@ func (m *machineData) fillSpellings() {
 		}
 		best := slices.MaxFunc(set, func(a, b string) int { return m.rank(a) - m.rank(b) })
 		for _, name := range model.Spellings(key) {
-			d.vars[name], d.sources[name], d.derived[name] = d.vars[best], d.sources[best], d.derived[best]
+			d.vars[name] = d.vars[best]
+			d.sources[name] = d.sources[best]
+			d.derived[name] = d.derived[best]
 		}
 	}
 }
@@ -341,7 +348,8 @@ func withPublicError[T any](what string, boot Boot, render func(See, Boot) (T, e
 	if err == nil {
 		return out, nil
 	}
-	boot.Link, boot.Token = "", ""
+	boot.Link = ""
+	boot.Token = ""
 	if _, err := render(func(_ model.Owner, secret bool) bool { return !secret }, boot); err != nil {
 		return out, err
 	}

@@ -60,7 +60,8 @@ func (p *planner) conflicts() (warnings []string) {
 		if ctx.ID == p.ctx.ID || other == nil {
 			continue
 		}
-		index, own := indexOf(r, other.app), indexOf(r, p.app).footprint
+		index := indexOf(r, other.app)
+		own := indexOf(r, p.app).footprint
 		if overlap := cmp.Or(own.Overlap(index.footprint), index.footprint.Overlap(own)); overlap != "" && len(warnings) < maxConflicts {
 			names := min(p.app.Name, other.app.Name) + " and " + max(p.app.Name, other.app.Name)
 			warnings = append(warnings, model.PlainText("in the applications "+names+", "+overlap))
@@ -111,7 +112,8 @@ func (p *planner) contradicts(res model.Resource, t *model.Task, template string
 	if own.Fail != "" || t.Fail != "" {
 		return false
 	}
-	a, b := statedBy(&own), statedBy(t)
+	a := statedBy(&own)
+	b := statedBy(t)
 	maps.DeleteFunc(a, func(name string, value any) bool { return b[name] == nil || reflect.DeepEqual(value, b[name]) })
 	return len(a) > 0 || !sameContent(&own, t)
 }

@@ -58,9 +58,11 @@ func Ineffective(c *model.ComplianceRow) string {
 // Sentence returns the kind of a compliance error and its text: "/etc/motd: content differs (+1 −2), mode 0600 instead of 0644". key is
 // the path or name of the resource on the machine.
 func Sentence(c *model.ComplianceRow, key string) (model.Sync, string) {
-	kind, words := model.SyncDrifted, cmp.Or(strings.Join(Differences(c), ", "), "it differs")
+	kind := model.SyncDrifted
+	words := cmp.Or(strings.Join(Differences(c), ", "), "it differs")
 	if why, ok := strings.CutPrefix(words, cannotBeChecked); ok {
-		kind, words = model.SyncUnchecked, cannotBeChecked+strings.TrimPrefix(why, collection.Noun(c.Type)+" "+key+": ")
+		kind = model.SyncUnchecked
+		words = cannotBeChecked + strings.TrimPrefix(why, collection.Noun(c.Type)+" "+key+": ")
 	}
 	return kind, model.PlainText(title(c.Type, key) + ": " + words)
 }
@@ -136,7 +138,8 @@ func listChanges(key string, want, found []any) string {
 
 func linesOf(text any) (lines []any) {
 	for line := range strings.Lines(fmt.Sprint(text)) {
-		if line = strings.TrimSpace(line); line != "" {
+		line = strings.TrimSpace(line)
+		if line != "" {
 			lines = append(lines, line)
 		}
 	}

@@ -73,7 +73,8 @@ func (o *HostPlan) Machine() (out []model.PlanTask) {
 		case f.failure != nil:
 			t.Error = f.failure.Error()
 		case f.err != nil:
-			t.Error, t.Note = "file "+name+": "+f.err.Error(), o.unknownProperties()
+			t.Error = "file " + name + ": " + f.err.Error()
+			t.Note = o.unknownProperties()
 		default:
 			t.Diff, t.Note = o.differ(name, nil, f.content, false, true)
 			t.Note = cmp.Or(t.Note, o.replacedType(f.owner, f.content))
@@ -189,7 +190,8 @@ func (o *HostPlan) differ(path string, was, is []byte, had, has bool) (diff, not
 	if !isText(was) || !isText(is) {
 		return "", "binary file"
 	}
-	from, to := "a/"+strings.TrimPrefix(path, "/"), "b/"+strings.TrimPrefix(path, "/")
+	from := "a/" + strings.TrimPrefix(path, "/")
+	to := "b/" + strings.TrimPrefix(path, "/")
 	if !had {
 		from = "/dev/null"
 	}

@@ -85,10 +85,12 @@ func (re *Renderer) entry(e *model.Entry, want map[string]any) (secrets collecti
 		secret := d.IsSecret(name)
 		note := func(t *freemarker.Template, text string, read []model.Source, err error) error {
 			if of := SecretOwners(read); len(of) > 0 {
-				secret, owners = true, model.AddOwners(owners, of)
+				secret = true
+				owners = model.AddOwners(owners, of)
 				secrets.Texts = append(secrets.Texts, re.secretsIn(text, t.Uses())...)
 			}
-			if re.entryBytes += len(text); re.entryBytes > maxRenderedEntries {
+			re.entryBytes += len(text)
+			if re.entryBytes > maxRenderedEntries {
 				return fmt.Errorf("the templates of the application's resources give more than %d bytes together", maxRenderedEntries)
 			}
 			return err
@@ -150,7 +152,8 @@ func (p *planner) attributes(e *model.Entry, t *model.Task, want map[string]any)
 	}
 	p.draft.noteTemplate(t, string(model.ToJSON(want)))
 	secrets, owners, err := p.renderer().entry(e, want)
-	t.Secret, p.draft.Secrets = len(owners) > 0, model.AddOwners(p.draft.Secrets, owners)
+	t.Secret = len(owners) > 0
+	p.draft.Secrets = model.AddOwners(p.draft.Secrets, owners)
 	if len(secrets.Attributes) > 0 {
 		want[collection.SecretsMember] = secrets
 	}
@@ -264,7 +267,8 @@ func MaskState(r state.Reader, hostID string, observed json.RawMessage) json.Raw
 	if !ok || err != nil {
 		return observed
 	}
-	forms, changed := formsOf(knownSecrets(r, h)), false
+	forms := formsOf(knownSecrets(r, h))
+	changed := false
 	masked := collection.MapTexts(found, func(text string) any {
 		if len(forms) == 0 || len(text) <= MaxMasked && maskForms(text, forms) == text {
 			return text

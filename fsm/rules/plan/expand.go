@@ -74,7 +74,8 @@ func newCompiled(r state.Reader, app *model.ApplicationRow) *compiled {
 		if p.err == nil {
 			uses = p.template.Uses()
 		}
-		if c.uses = addUses(c.uses, uses); uses.Names[FactsVariable] {
+		c.uses = addUses(c.uses, uses)
+		if uses.Names[FactsVariable] {
 			readFacts = append(readFacts, text)
 		}
 		return uses
@@ -87,7 +88,8 @@ func newCompiled(r state.Reader, app *model.ApplicationRow) *compiled {
 			c.defaults[p.Key] = addUses(c.defaults[p.Key], add(text))
 		}
 		if s, err := jsonschema.Compile(p.Schema); err == nil && len(p.Schema) > 0 {
-			c.schemas[p.Key], c.uses.Names[p.Key] = s, true
+			c.schemas[p.Key] = s
+			c.uses.Names[p.Key] = true
 		}
 	}
 	for key := range c.defaults {
@@ -144,7 +146,8 @@ func withDependents(r state.Reader, app *model.ApplicationRow, keys []string) []
 	if !app.Document.IsTemplate() {
 		return keys
 	}
-	c, keys := compile(r, app), slices.Clone(keys)
+	c := compile(r, app)
+	keys = slices.Clone(keys)
 	for _, p := range app.Document.Parameters {
 		if uses, ok := c.defaults[p.Key]; ok && !slices.Contains(keys, p.Key) && slices.ContainsFunc(keys, uses.Reads) {
 			keys = append(keys, p.Key)
@@ -233,7 +236,8 @@ func Installed(r state.Reader, orgID, hostID, appName string) (*model.ContextRow
 func expandFor(r state.Reader, host *model.HostRow, app *model.ApplicationRow, chain Chain, see See) (*model.ApplicationRow, error) {
 	chain.Templated = app
 	re, vars := resolveChain(r, host.OrgID, chain, func(o model.Owner, secret bool) bool { return !secret && see(o, false) })
-	c, facts := compile(r, app), re.facts(host)
+	c := compile(r, app)
+	facts := re.facts(host)
 	key := c.key(r, host, app, vars, facts) + string(model.ToJSON(re.defaults))
 	c.mu.Lock()
 	x, ok := c.results[key]
@@ -282,7 +286,8 @@ func (c *compiled) store(key string, x expansion) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.resources += size; c.resources > maxCachedResources {
+	c.resources += size
+	if c.resources > maxCachedResources {
 		clear(c.results)
 		c.resources = size
 	}
@@ -299,7 +304,9 @@ func (c *compiled) expand(re *Renderer, app *model.ApplicationRow, vars, facts v
 	}
 	var checker jsonschema.Checker
 	for _, p := range app.Document.Parameters {
-		if s, value := c.schemas[p.Key], vars[p.Key]; s != nil {
+		s := c.schemas[p.Key]
+		value := vars[p.Key]
+		if s != nil {
 			if err := checker.CheckMasked(s, value, c.maskOf(p.Key, vars)); err != nil {
 				return nil, &model.ExpansionError{Part: "parameter " + p.Key, Err: fmt.Errorf("the value does not match the schema: %w", err)}
 			}

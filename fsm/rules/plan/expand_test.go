@@ -337,7 +337,8 @@ func FuzzExpand(f *testing.F) {
 		if err != nil || !json.Valid([]byte(value)) {
 			return
 		}
-		rows, host := state.NewStatic(), &model.HostRow{Object: model.NewObject("org", "env", "h")}
+		rows := state.NewStatic()
+		host := &model.HostRow{Object: model.NewObject("org", "env", "h")}
 		rows.Add(host, &model.FactsRow{HostID: host.ID, Digest: rows.AddContent([]byte(debian12))})
 		for _, key := range []string{"sites", "options"} {
 			rows.Add(&model.SettingRow{Owner: lookup.OwnerOf(host), Name: key, Value: []byte(value)})

@@ -62,7 +62,8 @@ func TestEachIsPlannedInAtMostTwiceTheTimeOfPlainFiles(t *testing.T) {
 	base := measure(`{"name": "x", "parameters": [{"name": "port", "key": "port", "value": 80}], "files": [`+strings.Join(plain, ",")+`]}`, contents)
 	each := measure(`{"format": 2, "name": "x", "parameters": [{"key": "port", "value": 80}, {"key": "sites", "value": [`+strings.Join(items, ",")+`]}],
 		"files": [{"name": "f", "each": "${sites}", "path": "/etc/${item.name}", "content": "${item.name} ${port}"}]}`, nil)
-	if t.Logf("plain files take %v, each takes %v", base, each); each > 2*base {
+	t.Logf("plain files take %v, each takes %v", base, each)
+	if each > 2*base {
 		t.Error("each takes more than twice as long")
 	}
 }

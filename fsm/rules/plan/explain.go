@@ -31,7 +31,8 @@ func explain(r state.Reader, o model.Owner, key string, see See, computed func(k
 	if ok {
 		out.From = e.From
 	}
-	chosen, secrecy := ActiveSetting(r, c, key), newMarks(r, o.OrgID).of(c, key, nil)
+	chosen := ActiveSetting(r, c, key)
+	secrecy := newMarks(r, o.OrgID).of(c, key, nil)
 	var owners []model.Owner // of the candidates
 	for _, owner := range c.Owners {
 		row, has := state.Get[model.SettingRow](r, model.SettingKey(owner.ID, key))
@@ -92,14 +93,18 @@ func candidate(r state.Reader, c Chain, row *model.SettingRow, counts bool, see 
 		}
 	}
 	if !see(row.Owner, false) {
-		d.Value, d.Link, d.Property, d.Hidden = nil, "", "", true
+		d.Value = nil
+		d.Link = ""
+		d.Property = ""
+		d.Hidden = true
 	}
 	return d
 }
 
 // linkPath returns the paths through which a link leads. The last one has the value.
 func linkPath(r state.Reader, row *model.SettingRow) []string {
-	way, seen := []string{}, map[string]bool{}
+	way := []string{}
+	seen := map[string]bool{}
 	for row != nil && row.Kind() == model.SettingLink && !seen[row.Key()] {
 		if len(seen) >= MaxLinks {
 			way = append(way, "no more than "+strconv.Itoa(MaxLinks)+" links are followed, so the default of the last one applies")

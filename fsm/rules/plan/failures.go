@@ -34,7 +34,8 @@ func Subject(t *model.Task) (thing, part string) {
 // same, by one that applied the resource, or by a retry of the change. It does not count any more if it concerns the execution of
 // a file that no application declares, an expansion that now succeeds, or an earlier machine of the host.
 func Failures(r state.Reader, i *model.InstanceRow) map[[2]string]failure {
-	left, first := map[[2]string]failure{}, -1
+	left := map[[2]string]failure{}
+	first := -1
 	for _, c := range state.List[model.Change](r, model.FailedChangesOf(i.HostID)) {
 		if c.Created.Before(i.Created) {
 			continue

@@ -70,10 +70,12 @@ func VersionsOf(r state.Reader, orgID, hostID, appName, file string, see See) (*
 // file has drifted, the diff leads from what was applied to what was found. Otherwise, and with repair, it leads from what was found to
 // the description. missing says that the machine has no such file.
 func (v *FileVersions) Diff(found []byte, missing, repair bool) (diff string, lines int, note string) {
-	from, to := version{"on the machine", found, !missing}, v.described
+	from := version{"on the machine", found, !missing}
+	to := v.described
 	switch {
 	case !repair && v.applied.exists && (missing || !bytes.Equal(found, v.applied.content)):
-		from, to = v.applied, from
+		to = from
+		from = v.applied
 	case !to.exists:
 		return "", 0, "the template cannot be rendered: muster host render says why"
 	}
@@ -147,7 +149,8 @@ func (m *lineMask) locateSecrets(clear, masked string) {
 			withMasks = append(withMasks, line)
 		}
 	}
-	if m.all = len(secret) == 0 || len(secret) > maxSecretLines; m.all {
+	m.all = len(secret) == 0 || len(secret) > maxSecretLines
+	if m.all {
 		return
 	}
 	for line := range secret {
@@ -157,7 +160,8 @@ func (m *lineMask) locateSecrets(clear, masked string) {
 		}
 		// The secret may begin like its mask, and an edit may change the punctuation before it.
 		lead := strings.TrimFunc(strings.TrimRightFunc(line[:same], isWordRune), func(r rune) bool { return !isWordRune(r) })
-		m.leads, m.all = append(m.leads, lead), m.all || lead == ""
+		m.leads = append(m.leads, lead)
+		m.all = m.all || lead == ""
 	}
 }
 
@@ -173,7 +177,8 @@ func isWordRune(r rune) bool { return unicode.IsLetter(r) || unicode.IsDigit(r) 
 // apply returns a line with masks.
 func (m *lineMask) apply(line string) string {
 	text := strings.TrimSuffix(line, "\n")
-	end, public := line[len(text):], m.public[text] || strings.TrimSpace(text) == ""
+	end := line[len(text):]
+	public := m.public[text] || strings.TrimSpace(text) == ""
 	if m.all && !public {
 		return lookup.MaskText + end
 	}

@@ -34,7 +34,8 @@ func (p *planner) action(h *model.Handler, do model.Action, edit func(*model.Tas
 		p.act(t)
 	}
 	kind, name, _ := do.Target()
-	f, s := p.app.Document.File(name), p.app.Document.Service(name)
+	f := p.app.Document.File(name)
+	s := p.app.Document.Service(name)
 	switch {
 	case kind == "file" && f != nil && do.Action == "update":
 		p.apply(f)
@@ -62,7 +63,9 @@ func (p *planner) action(h *model.Handler, do model.Action, edit func(*model.Tas
 
 func (p *planner) execute(f *model.File) model.Task {
 	t := p.taskFor(f, verbAct, "Execute file "+f.Name)
-	t.Collection, t.Action, t.Args = collectionExecutables, "run", model.ToJSON(map[string]any{"argv": []string{f.Path}})
+	t.Collection = collectionExecutables
+	t.Action = "run"
+	t.Args = model.ToJSON(map[string]any{"argv": []string{f.Path}})
 	return t
 }
 
@@ -100,10 +103,14 @@ func (p *planner) act(t model.Task) {
 		return
 	}
 	was := &p.draft.Tasks[before]
-	if t.Handles = cmp.Or(t.Handles, was.Handles); t.IfNotified {
-		t.IfNotified, t.Description = was.IfNotified, was.Description
+	t.Handles = cmp.Or(t.Handles, was.Handles)
+	if t.IfNotified {
+		t.IfNotified = was.IfNotified
+		t.Description = was.Description
 	}
-	was.Handles, was.IfNotified, was.Description = t.Handles, t.IfNotified, t.Description
+	was.Handles = t.Handles
+	was.IfNotified = t.IfNotified
+	was.Description = t.Description
 	updated := slices.ContainsFunc(p.draft.Tasks[before+1:], func(o model.Task) bool { return o.Verb == VerbApply })
 	if t.Collection == model.TypeServices && updated {
 		p.removeTask(before)

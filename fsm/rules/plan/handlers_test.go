@@ -29,7 +29,9 @@ func TestWhoseHandlersRun(t *testing.T) {
 	w := rulestest.New(t)
 	w.App(rulestest.WebApp)
 	w.App(`{"name":"deaf"}`)
-	h1, h2, h3 := w.Host("h1", "web"), w.Host("h2", "web"), w.Host("h3", "deaf")
+	h1 := w.Host("h1", "web")
+	h2 := w.Host("h2", "web")
+	h3 := w.Host("h3", "deaf")
 	env := w.Owner(model.LevelEnvironment, w.Env)
 	w.Do(func(tx *state.Tx) error { // described only: gets nothing
 		_, err := orchestrate.CreateHost(tx, w.Org, w.Env, model.Host{Name: "h4", Applications: []string{"web"}})
@@ -37,7 +39,10 @@ func TestWhoseHandlersRun(t *testing.T) {
 	})
 	expect := func(what, want1, want2 string) {
 		t.Helper()
-		if g1, g2, g3 := w.Steps(h1), w.Steps(h2), w.Steps(h3); g1 != want1 || g2 != want2 || g3 != "" {
+		g1 := w.Steps(h1)
+		g2 := w.Steps(h2)
+		g3 := w.Steps(h3)
+		if g1 != want1 || g2 != want2 || g3 != "" {
 			t.Errorf("%s: got %q, %q, %q", what, g1, g2, g3)
 		}
 		for _, h := range []string{h1, h2} {
@@ -75,7 +80,8 @@ func TestParameterDefaultRunsHandlers(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
 	appID := w.App(rulestest.WebApp)
-	h1, h2 := w.Host("h1", "web"), w.Host("h2", "web")
+	h1 := w.Host("h1", "web")
+	h2 := w.Host("h2", "web")
 	w.Set(w.Owner(model.LevelHost, h2), model.Setting{Key: "port", Value: rulestest.Value("9")})
 	w.Finish(h2)
 	w.Do(func(tx *state.Tx) error {

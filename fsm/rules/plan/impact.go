@@ -126,7 +126,8 @@ func (x *impact) links(places []place) {
 
 // hostOf returns the host of a context, or the owner itself.
 func (x *impact) hostOf(o model.Owner) model.Owner {
-	hostID, ok := "", false
+	hostID := ""
+	ok := false
 	switch o.Level {
 	case model.LevelContext:
 		var ctx *model.ContextRow
@@ -167,7 +168,8 @@ func (x *impact) context(h *model.HostRow, ctx *model.ContextRow) {
 		return
 	}
 	keys = withDependents(x.r, app, keys)
-	run, written := make([]bool, len(app.Document.Handlers)), map[string]bool{}
+	run := make([]bool, len(app.Document.Handlers))
+	written := map[string]bool{}
 	for i, hd := range app.Document.Handlers {
 		run[i] = slices.ContainsFunc(keys, hd.Triggers)
 		for _, do := range hd.Do {
@@ -221,7 +223,8 @@ func (x *impact) declarations(h *model.HostRow, o model.Owner, app *model.Applic
 func (x *impact) handlers(h *model.HostRow, app *model.ApplicationRow, run []bool) {
 	_, seen := x.see(lookup.OwnerOf(h))
 	if !seen {
-		x.out.NoAccessToAllResources, x.hidden[app.ID] = true, true
+		x.out.NoAccessToAllResources = true
+		x.hidden[app.ID] = true
 		if _, ok := x.see(x.org); !ok {
 			return // the application is hidden, too
 		}
@@ -237,7 +240,8 @@ func (x *impact) handlers(h *model.HostRow, app *model.ApplicationRow, run []boo
 	c := &x.out.SettingHandlerContexts[i]
 	c.Handlers = []model.ImpactedHandler{}
 	for j, hd := range app.Document.Handlers {
-		if x.run[app.ID][j] = x.run[app.ID][j] || run[j]; x.run[app.ID][j] {
+		x.run[app.ID][j] = x.run[app.ID][j] || run[j]
+		if x.run[app.ID][j] {
 			c.Handlers = append(c.Handlers, model.ImpactedHandler{Do: hd.Do})
 		}
 	}

@@ -55,7 +55,8 @@ func impactWorld(t *testing.T) (w *rulestest.World, h1, h2 string) {
 	w.Content(app, "motd", "<#list ports as port>${port}</#list> ${listen}<#if false>${port}</#if>")
 	w.Content(app, "other", "port ${name!}")
 	w.Content(app, "dyn", "${.vars[name!'x']!}")
-	h1, h2 = w.Host("h1", "site"), w.Host("h2", "site")
+	h1 = w.Host("h1", "site")
+	h2 = w.Host("h2", "site")
 	w.Do(func(tx *state.Tx) error {
 		_, err := orchestrate.CreateHost(tx, w.Org, w.Env, model.Host{Name: "h3", Applications: []string{"site"}})
 		return err
@@ -68,7 +69,8 @@ func impactWorld(t *testing.T) (w *rulestest.World, h1, h2 string) {
 func TestImpact(t *testing.T) {
 	t.Parallel()
 	w, h1, h2 := impactWorld(t)
-	org, env := w.Owner(model.LevelOrganization, w.Org), w.Owner(model.LevelEnvironment, w.Env)
+	org := w.Owner(model.LevelOrganization, w.Org)
+	env := w.Owner(model.LevelEnvironment, w.Env)
 	const at1, at2 = "environments/Default/hosts/h1/", "environments/Default/hosts/h2/"
 	check := func(what string, o model.Owner, key, want string) {
 		t.Helper()
@@ -118,7 +120,8 @@ func TestImpactOfPlatformFiles(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
 	org := w.Owner(model.LevelOrganization, w.Org)
-	metal, os := "metal", "os"
+	metal := "metal"
+	os := "os"
 	w.Do(func(tx *state.Tx) error {
 		p, err := orchestrate.CreatePlatform(tx, w.Org, model.Platform{Name: "metal", Driver: model.Driver{ClassName: "c"}, Files: []model.File{{Name: "boot"}, {Name: "none"}}})
 		if err != nil {

@@ -19,14 +19,18 @@ func InputsDigest(r state.Reader, h *model.HostRow, t *model.Task) string {
 	type key struct{ app *model.ApplicationRow }
 	text := state.Cached(r, key{app}, func() []byte {
 		doc := app.Document
-		doc.UUID, doc.Version, doc.Description, doc.Locked = "", 0, "", false
+		doc.UUID = ""
+		doc.Version = 0
+		doc.Description = ""
+		doc.Locked = false
 		return model.ToJSON(doc)
 	})
 	all := []string{state.Digest(text)}
 	inTemplate := func(string) bool { return false }
 	if expanded, ok := ApplicationOn(r, ctx); ok && t.Collection == model.TypeFiles {
 		if f := expanded.Document.File(t.Origin.Name); f != nil {
-			all, inTemplate = append(all, expanded.Files[f.Name].Content), usesOf(r, expanded, f).Reads
+			all = append(all, expanded.Files[f.Name].Content)
+			inTemplate = usesOf(r, expanded, f).Reads
 		}
 	}
 	named := func(name string) bool { return inTemplate(name) || bytes.Contains(text, []byte(name)) }

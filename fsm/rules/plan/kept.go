@@ -68,7 +68,8 @@ func propertiesDraft(was, is *planner, keys []string) Draft {
 	if row, ok := state.Get[model.FactsRow](is.r, is.host.ID); ok {
 		maps.Copy(held.Values, row.Held[is.ctx.ID].Values)
 	}
-	from, to := listedChain(was.r, lookup.OwnerOf(was.ctx)), listedChain(is.r, lookup.OwnerOf(is.ctx))
+	from := listedChain(was.r, lookup.OwnerOf(was.ctx))
+	to := listedChain(is.r, lookup.OwnerOf(is.ctx))
 	for _, key := range keys {
 		if e, _ := resolveKey(is.r, to, key, nil); e.property != "" {
 			held.Values[propertyKey(e)] = valueAt(was.r, from, key)
@@ -82,6 +83,7 @@ func releasedKeys(was, is *planner) (keys []string) {
 	if row, ok := state.Get[model.FactsRow](was.r, was.host.ID); !ok || len(row.Held[was.ctx.ID].Values) == 0 {
 		return nil
 	}
-	from, to := listedChain(was.r, lookup.OwnerOf(was.ctx)), listedChain(is.r, lookup.OwnerOf(is.ctx))
+	from := listedChain(was.r, lookup.OwnerOf(was.ctx))
+	to := listedChain(is.r, lookup.OwnerOf(is.ctx))
 	return slices.DeleteFunc(to.keys(is.r), func(key string) bool { return valueAt(was.r, from, key) == valueAt(is.r, to, key) })
 }

@@ -31,7 +31,8 @@ func TestChangedPropertyNeverReleases(t *testing.T) {
 	for _, linked := range []bool{false, true} {
 		w := newAdapting(t, byRack)
 		w.Finish(w.HostID)
-		machine, own := w.HostID, model.Setting{Key: "rack", Property: "rack"}
+		machine := w.HostID
+		own := model.Setting{Key: "rack", Property: "rack"}
 		if linked {
 			machine = w.Enroll("a2", "h2")
 			w.Set(w.Owner(model.LevelHost, machine), own)

@@ -18,7 +18,9 @@ const maxParsed = 500
 // are omitted.
 func OtherKeys(r state.Reader, o model.Owner, key string, see See) (keys []string, all bool) {
 	org := lookup.OwnerOfOrganizationID(o.OrgID)
-	found, parsed, all := map[string]bool{}, 0, true
+	found := map[string]bool{}
+	parsed := 0
+	all = true
 	for _, k := range lookup.TemplatedFor(r, org) {
 		for _, p := range *k.ParameterList() {
 			found[p.Key] = true
@@ -42,7 +44,8 @@ func OtherKeys(r state.Reader, o model.Owner, key string, see See) (keys []strin
 				continue
 			}
 			var uses freemarker.Uses
-			if parsed++; parsed > maxParsed {
+			parsed++
+			if parsed > maxParsed {
 				return nil, false
 			}
 			if t, err := parseTemplate(f, content); err == nil {

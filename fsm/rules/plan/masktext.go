@@ -89,7 +89,8 @@ func formsOf(secrets []string) []string {
 	}
 	for _, s := range secrets {
 		for line := range strings.Lines(s) {
-			if line = strings.TrimSpace(line); len(line) > shortSecret {
+			line = strings.TrimSpace(line)
+			if len(line) > shortSecret {
 				out = append(out, ends([]string{line})...)
 			}
 		}
@@ -123,7 +124,8 @@ func maskForms(text string, forms []string) string {
 			if i < 0 {
 				break
 			}
-			from, to := at+i, at+i+len(f)
+			from := at + i
+			to := at + i + len(f)
 			if len(f) > shortSecret || alone(text, from, to) {
 				found = append(found, span{from, to})
 			}
@@ -154,7 +156,8 @@ func atCuts(text string, forms []string) (found []span) {
 		return nil
 	}
 	for _, cut := range regexp.MustCompile(`\n(\[|\.\.\. )\d+ bytes left out(\]| \.\.\.)\n`).FindAllStringIndex(text, maxCuts) {
-		head, tail := text[:cut[0]], text[cut[1]:]
+		head := text[:cut[0]]
+		tail := text[cut[1]:]
 		for _, f := range forms {
 			for n := min(len(f)-1, max(len(head), len(tail))); n > shortSecret; n-- {
 				if strings.HasSuffix(head, f[:n]) {

@@ -18,7 +18,8 @@ func MergeTasks(lists ...[]model.Task) []model.Task {
 	var entries []resourceKey
 	for _, list := range lists {
 		entries = mergeEntryOrder(entries, list)
-		repeated, verbs := map[string]bool{}, map[resourceKey]string{}
+		repeated := map[string]bool{}
+		verbs := map[resourceKey]string{}
 		repository := slices.IndexFunc(list, func(t model.Task) bool { return t.Collection == model.TypeRepositories && t.Verb == VerbApply })
 		for i := range list {
 			t := &list[i]
@@ -57,7 +58,8 @@ func MergeTasks(lists ...[]model.Task) []model.Task {
 	numbers := map[resourceKey]int{}
 	for i := range out {
 		t := resetTask(out[i], i)
-		t.Restart, t.IfNotified = nil, t.IfNotified && !always[doneKey(&t)]
+		t.IfNotified = t.IfNotified && !always[doneKey(&t)]
+		t.Restart = nil
 		for _, file := range restarts[doneKey(&t)] {
 			if n, ok := numbers[file]; ok {
 				t.Restart = append(t.Restart, n)
@@ -65,7 +67,8 @@ func MergeTasks(lists ...[]model.Task) []model.Task {
 		}
 		slices.Sort(t.Restart)
 		t.Restart = slices.Compact(t.Restart)
-		out[i], numbers[keyOfTask(&t)] = t, i
+		out[i] = t
+		numbers[keyOfTask(&t)] = i
 	}
 	if slices.ContainsFunc(out, func(t model.Task) bool { return t.Dropped }) {
 		out, _ = placeReleases(out, nil)
@@ -99,7 +102,8 @@ func removes(t *model.Task) bool { return string(t.Want) == `{"ensure":"absent"}
 func phase(t *model.Task, early bool) int {
 	const first, beforeRepositories, last = "first", "before repositories", "last"
 	const directories, files, removed, entries, parts = 0, 1, 2, 3, 4 // of one place
-	kind, part := cmp.Or(string(t.Place), t.Collection), entries
+	kind := cmp.Or(string(t.Place), t.Collection)
+	part := entries
 	switch {
 	case t.Verb == verbAct, t.Verb == VerbRelease && t.Action == "" && slices.Contains(releasedLast(), kind):
 		kind = last
@@ -108,9 +112,12 @@ func phase(t *model.Task, early bool) int {
 	case early && t.Placed == "":
 		kind = beforeRepositories
 	case kind == model.TypeFiles:
-		kind, part = string(cmp.Or(t.Placed, model.BeforeServices)), files
+		kind = string(cmp.Or(t.Placed, model.BeforeServices))
+		part = files
 	case kind == model.TypeDirectories:
-		if kind, part = string(cmp.Or(t.Placed, model.BeforeServices)), directories; removes(t) {
+		kind = string(cmp.Or(t.Placed, model.BeforeServices))
+		part = directories
+		if removes(t) {
 			part = removed
 		}
 	case kind == model.TypeGroups && removes(t):
@@ -156,7 +163,8 @@ func JoinTasks(lists ...[]model.Task) (out []model.Task) {
 // partAt returns the application whose tasks begin at a position of a list, and where they end. They include the tasks that hand its
 // resources over to other applications: these come between its releases, or restart services for them.
 func partAt(list []model.Task, from int) (name string, to int) {
-	name, to = list[from].Origin.Application, from+1
+	name = list[from].Origin.Application
+	to = from + 1
 	for i := to; i < len(list); i++ {
 		t := &list[i]
 		own := t.Origin.Application == name && (i == to || t.Verb == VerbRelease)

@@ -60,7 +60,8 @@ func TestJoinTasksKeepsHandOversWithTheirRemoval(t *testing.T) {
 	}
 	stop := task("a", VerbRelease, model.TypeServices, "own")
 	stop.Action = actionStop
-	file, shared := task("a", VerbRelease, model.TypeFiles, "/a"), task("b", VerbApply, model.TypeFiles, "/shared")
+	file := task("a", VerbRelease, model.TypeFiles, "/a")
+	shared := task("b", VerbApply, model.TypeFiles, "/shared")
 	web := func(restart ...int) model.Task { return task("b", VerbApply, model.TypeServices, "web", restart...) }
 	other := []model.Task{task("c", VerbApply, model.TypeFiles, "/c")}
 	next := []model.Task{task("b", VerbRelease, model.TypeFiles, "/b"), task("b", VerbRelease, model.TypeServices, "web", 0)}

@@ -12,7 +12,8 @@ func TestEntriesThatWouldUndoEachOtherAreRefused(t *testing.T) {
 	w := rulestest.NewSynced(t)
 	const shop = `"path": "/opt/shop-1", "source": "/shop.zip"`
 	key := func(path string) string { return entry("ini", "k", `"key": "k", "value": "1", "path": "`+path+`"`) }
-	archive, checkout := entry("archives", "a", shop), entry("git", "g", `"path": "/srv", "url": "/origin"`)
+	archive := entry("archives", "a", shop)
+	checkout := entry("git", "g", `"path": "/srv", "url": "/origin"`)
 	host := func(name, aliases string) string {
 		return entry("hosts", name, `"name": "`+name+`", "addresses": ["::2"], "aliases": [`+aliases+`]`)
 	}

@@ -35,7 +35,8 @@ func (o *owed) includes(t *model.Task) bool {
 // listOwed returns what the machine lacks of the current application. was is the document from which the change is planned. last says
 // that no later change can make up for one that is still open. A host whose changes succeed costs two reads.
 func (p *planner) listOwed(was *model.Application, last bool) *owed {
-	o, failed := &owed{}, p.failedTasks()
+	o := &owed{}
+	failed := p.failedTasks()
 	_, behind := state.Get[model.NotAppliedRow](p.r, p.host.ID)
 	behind = behind || p.lost
 	drops := was != &p.app.Document && len(declaredKeys(was, &p.app.Document)) > len(declaredKeys(&p.app.Document))
@@ -55,7 +56,9 @@ func (p *planner) listOwed(was *model.Application, last bool) *owed {
 	for _, t := range slices.Concat(failed, open) {
 		o.keys[keyOfTask(t)] = true
 	}
-	applied, known, left := appliedTo(p.r, p.host.ID), declaredKeys(was, &p.app.Document), map[resourceKey]*model.Task{}
+	applied := appliedTo(p.r, p.host.ID)
+	known := declaredKeys(was, &p.app.Document)
+	left := map[resourceKey]*model.Task{}
 	for _, t := range slices.Concat(failed, open, slices.Collect(maps.Values(applied))) {
 		key := keyOfTask(t)
 		if !p.owns(t) {
@@ -120,7 +123,8 @@ func (p *planner) failedTasks() (out []*model.Task) {
 	if !ok {
 		return nil
 	}
-	failures, unresolved := Failures(p.r, instance), map[string]bool{}
+	failures := Failures(p.r, instance)
+	unresolved := map[string]bool{}
 	for _, f := range failures {
 		unresolved[f.Change] = true
 	}

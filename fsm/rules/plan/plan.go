@@ -100,7 +100,10 @@ func (p *planner) setContext(ctx *model.ContextRow) bool {
 		p.app, p.failed = Expansion(p.r, ctx)
 		p.lost = p.failed != nil
 	}
-	p.ctx, p.described, p.files, p.data = ctx, app, nil, nil
+	p.ctx = ctx
+	p.described = app
+	p.files = nil
+	p.data = nil
 	return true
 }
 
@@ -230,7 +233,8 @@ func (p *planner) want(t model.Task, want map[string]any) int {
 		return n
 	}
 	watch := true
-	t.Monitor, t.Want = &watch, model.ToJSON(want)
+	t.Monitor = &watch
+	t.Want = model.ToJSON(want)
 	return p.add(t)
 }
 
@@ -284,12 +288,14 @@ func (p *planner) apply(r model.Resource) {
 	if !had {
 		num = len(p.draft.Tasks)
 		if len(owners) > 0 {
-			t.Secret, p.draft.Secrets = true, model.AddOwners(p.draft.Secrets, owners)
+			t.Secret = true
+			p.draft.Secrets = model.AddOwners(p.draft.Secrets, owners)
 			p.draft.noteTemplate(&t, model.BindingOf(r).Secret)
 		}
 		switch r := r.(type) {
 		case *model.File:
-			t.Placed, err = r.Place, p.content(r, &t, want)
+			err = p.content(r, &t, want)
+			t.Placed = r.Place
 		case *model.Directory:
 			t.Placed = r.Place
 		case *model.Entry:
@@ -326,7 +332,8 @@ func (p *planner) onHost(r model.Resource) (model.Resource, error) {
 		if r.Password == "" || r.Ensure == model.Absent || strings.ContainsAny(r.Password[:1], "$!*") {
 			return r, nil
 		}
-		u, err := *r, error(nil)
+		u := *r
+		err := error(nil)
 		u.Password, err = passwordHash(p.r, p.app.OrgID, r.Name, r.Password)
 		return &u, err
 	}
@@ -351,14 +358,16 @@ func (p *planner) content(f *model.File, t *model.Task, want map[string]any) err
 	}
 	content, read, err := p.renderer().file(p.app, f)
 	owners := SecretOwners(read)
-	t.Secret, p.draft.Secrets = len(owners) > 0, model.AddOwners(p.draft.Secrets, owners)
+	t.Secret = len(owners) > 0
+	p.draft.Secrets = model.AddOwners(p.draft.Secrets, owners)
 	switch {
 	case err != nil:
 		return err
 	case len(content) == 0:
 		want["content"] = ""
 	default:
-		t.Content, t.Inputs = state.Digest(content), p.inputs(f)
+		t.Content = state.Digest(content)
+		t.Inputs = p.inputs(f)
 		p.draft.Contents[len(p.draft.Tasks)] = content
 	}
 	return nil
@@ -369,7 +378,8 @@ func ServiceOn(ctx *model.ContextRow, s *model.Service) *model.Service {
 	on := *s
 	for _, o := range ctx.Services {
 		if o.Name == s.Name && o.Enabled != nil {
-			on.Enabled, on.Running = o.Enabled, nil
+			on.Enabled = o.Enabled
+			on.Running = nil
 			break
 		}
 	}

@@ -346,10 +346,13 @@ func TestRetry(t *testing.T) {
 		for i := range e.Tasks {
 			e.Tasks[i].Status = model.TaskOK
 			if i >= 5 {
-				e.Tasks[i].Status, e.Tasks[i].Error = model.TaskError, "skipped"
+				e.Tasks[i].Status = model.TaskError
+				e.Tasks[i].Error = "skipped"
 			}
 		}
-		e.Tasks[4].Changed, e.Tasks[9].Interrupted, e.Done = true, true, true
+		e.Tasks[4].Changed = true
+		e.Tasks[9].Interrupted = true
+		e.Done = true
 		return agents.PutChange(tx, e)
 	})
 	if s := document.HostState(w.DB.Local(), h); s != model.HostError {

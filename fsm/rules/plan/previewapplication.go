@@ -28,8 +28,10 @@ func PreviewApplication(r state.Reader, host *model.HostRow, name string, draft 
 	if ctx, ok := state.Find[model.ContextRow](r, model.ContextOf(host.ID, app.ID)); ok {
 		owner = lookup.OwnerOf(ctx)
 	}
-	chain, expanded := listedChain(r, owner), app
-	if chain.Templated = app; app.Document.IsTemplate() {
+	chain := listedChain(r, owner)
+	expanded := app
+	chain.Templated = app
+	if app.Document.IsTemplate() {
 		chain.assumeGenerated(r, host)
 		if expanded, err = expandFor(r, host, app, chain, see); err != nil {
 			return model.Application{}, err
@@ -38,7 +40,9 @@ func PreviewApplication(r state.Reader, host *model.HostRow, name string, draft 
 	re, vars := resolveChain(r, host.OrgID, chain, func(o model.Owner, secret bool) bool { return !secret && see(o, false) })
 	re.load(host, vars)
 	doc := expanded.Document
-	doc.Files, doc.Entries, doc.Parameters = slices.Clone(doc.Files), slices.Clone(doc.Entries), slices.Clone(doc.Parameters)
+	doc.Files = slices.Clone(doc.Files)
+	doc.Entries = slices.Clone(doc.Entries)
+	doc.Parameters = slices.Clone(doc.Parameters)
 	doc.Users = slices.Clone(doc.Users)
 	for i, u := range doc.Users {
 		if u.Password != "" {
@@ -54,7 +58,8 @@ func PreviewApplication(r state.Reader, host *model.HostRow, name string, draft 
 		if err := re.inlineContent(expanded, f); err != nil {
 			return doc, model.Errorf(model.Invalid, "application %s: file %s on %s: %v", app.Name, f.Name, host.Name, err)
 		}
-		if size += len(*cmp.Or(f.Content, new(string))); size > maxPreviewBytes {
+		size += len(*cmp.Or(f.Content, new(string)))
+		if size > maxPreviewBytes {
 			return doc, model.Errorf(model.TooLarge, "the files have more than %d bytes: render them one by one with muster host render", maxPreviewBytes)
 		}
 	}
@@ -75,7 +80,8 @@ func draftRow(r state.Reader, orgID, name string, draft *model.Application) (*mo
 		return lookup.ByName[model.ApplicationRow](r, orgID, name)
 	}
 	app := &model.ApplicationRow{Document: *draft, Derived: &sync.Map{}}
-	app.Object, app.Files = model.NewObject(orgID, orgID, draft.Name), map[string]model.FileState{}
+	app.Object = model.NewObject(orgID, orgID, draft.Name)
+	app.Files = map[string]model.FileState{}
 	if stored, err := lookup.ByName[model.ApplicationRow](r, orgID, cmp.Or(name, draft.Name)); err == nil {
 		app.ID = stored.ID
 		maps.Copy(app.Files, stored.Files)

@@ -55,7 +55,8 @@ func TestRandomMistakesAndReportsReleaseNothing(t *testing.T) {
 				} else {
 					x.writeSomething()
 				}
-				if x.check(byMachine); x.IntN(3) > 0 {
+				x.check(byMachine)
+				if x.IntN(3) > 0 {
 					x.carryOut(true)
 				}
 			}
@@ -122,7 +123,8 @@ func (x *expanding) reportSomething() {
 }
 
 func (x *expanding) writeSomething() {
-	name, t := x.pick("a", "b"), orchestrate.Trigger{Handlers: true}
+	name := x.pick("a", "b")
+	t := orchestrate.Trigger{Handlers: true}
 	_, installed := x.declared[name]
 	what := x.pick("setting", "setting", "setting", "setting", "edit", "edit", "rebuild", "retry", "dismiss", "accept", "install")
 	x.note("%s %s", what, name)
@@ -162,11 +164,15 @@ func (x *expanding) writeSomething() {
 // check looks at the new changes. Nothing is released after a report, nor what an application declared before its expansion failed.
 func (x *expanding) check(byMachine bool) {
 	x.T.Helper()
-	view, declared, failed := x.DB.Local(), map[string]map[string]bool{}, map[string]bool{}
+	view := x.DB.Local()
+	declared := map[string]map[string]bool{}
+	failed := map[string]bool{}
 	for _, ctx := range plan.ContextsByPosition(view, x.HostID) {
 		name := lookup.ApplicationName(view, ctx.AppID)
 		app, err := plan.Expansion(view, ctx)
-		if declared[name], failed[name] = x.declared[name], err != nil; err != nil {
+		declared[name] = x.declared[name]
+		failed[name] = err != nil
+		if err != nil {
 			continue
 		}
 		declared[name] = map[string]bool{}
@@ -198,7 +204,8 @@ func (x *expanding) check(byMachine bool) {
 func (x *expanding) carryOut(faults bool) {
 	for len(x.Open(x.HostID)) > 0 {
 		if o := x.Order(x.HostID, model.NewID()); o != nil {
-			c, failAt := x.Row(&model.Change{ID: o.ChangeID}), -1
+			c := x.Row(&model.Change{ID: o.ChangeID})
+			failAt := -1
 			if faults {
 				failAt = x.IntN(8 * len(c.Tasks))
 			}
@@ -245,7 +252,8 @@ func (x *expanding) expectUninstalling() {
 	x.carryOut(false)
 	x.Rebuild()
 	x.carryOut(false)
-	if maps.DeleteFunc(x.machine, func(_ string, has bool) bool { return !has }); len(x.machine) > 0 {
+	maps.DeleteFunc(x.machine, func(_ string, has bool) bool { return !has })
+	if len(x.machine) > 0 {
 		x.T.Fatalf("the machine still has %v", x.machine)
 	}
 }

@@ -50,7 +50,8 @@ func TestRandomSettings(t *testing.T) {
 func newLedger(t *testing.T, rnd *rand.Rand) *ledger {
 	l := &ledger{World: rulestest.New(t), rnd: rnd, props: map[string]map[string]string{}, set: map[string]map[string]model.Setting{}}
 	l.App(rulestest.WebApp)
-	h1, h2 := l.Host("h1", "web"), l.Host("h2", "web")
+	h1 := l.Host("h1", "web")
+	h2 := l.Host("h2", "web")
 	const env = "organizations/Demo/environments/Default"
 	l.owners = []place{
 		{l.Owner(model.LevelOrganization, l.Org), "organizations/Demo", []int{0}, ""},
@@ -82,7 +83,8 @@ func (l *ledger) want(at int, key string, seen map[string]bool) string {
 		if !ok {
 			continue
 		}
-		found, from = &s, p
+		found = &s
+		from = p
 		if isFinal(s) {
 			break
 		}
@@ -218,7 +220,8 @@ func (l *ledger) isCycle(path, key string, s model.Setting) bool {
 	old, had := l.set[path][first]
 	l.set[path][first] = s
 	defer func() {
-		if delete(l.set[path], first); had {
+		delete(l.set[path], first)
+		if had {
 			l.set[path][first] = old
 		}
 	}()
@@ -232,7 +235,8 @@ func (l *ledger) isCycle(path, key string, s model.Setting) bool {
 		for i, p := range l.owners {
 			for _, k := range []string{"port", "a", "b"} {
 				if s.Link == p.path+"/settings/"+k {
-					next, key = i, k
+					next = i
+					key = k
 				}
 			}
 		}
@@ -243,7 +247,9 @@ func (l *ledger) isCycle(path, key string, s model.Setting) bool {
 		for i := len(l.owners[next].above) - 1; i >= 0; i-- { // from far to near
 			p := l.owners[l.owners[next].above[i]]
 			if o, ok := l.set[p.path][key]; ok {
-				at, s, found = p.path, o, true
+				at = p.path
+				s = o
+				found = true
 				if isFinal(o) {
 					break
 				}

@@ -30,7 +30,8 @@ type Reactions struct {
 
 // ReactionsOf returns the reactions of an expanded application. Only format 2 has any.
 func ReactionsOf(doc *model.Application) Reactions {
-	out, at := Reactions{doc: doc, notifies: map[string][]string{}}, map[string]int{}
+	out := Reactions{doc: doc, notifies: map[string][]string{}}
+	at := map[string]int{}
 	for i := range doc.Handlers {
 		h := &doc.Handlers[i]
 		if doc.Format != model.Format2 || !h.FollowsResources() {
@@ -46,7 +47,8 @@ func ReactionsOf(doc *model.Application) Reactions {
 			if n, twice := at[x.Handles]; twice && out.All[n].Risky != nil {
 				x = out.All[n]
 			}
-			at[x.Handles], out.All = len(out.All), append(out.All, x)
+			at[x.Handles] = len(out.All)
+			out.All = append(out.All, x)
 		}
 		for _, on := range h.On {
 			if model.IsAddress(on) {
@@ -70,15 +72,21 @@ func reactionOf(doc *model.Application, h *model.Handler, do model.Action) (Reac
 	var target model.Resource
 	switch kind, name, _ := do.Target(); {
 	case kind == "service" && doc.Service(name) != nil: // applications share a service
-		target, x.Collection, x.Action, x.Handles = doc.Service(name), model.TypeServices, ifRunning+do.Action, do.Action+" "+do.Resource
+		target = doc.Service(name)
+		x.Collection = model.TypeServices
+		x.Action = ifRunning + do.Action
+		x.Handles = do.Action + " " + do.Resource
 	case kind == "resource" && doc.Entry(name) != nil:
-		target, x.Collection = doc.Entry(name), collection.Commands
+		target = doc.Entry(name)
+		x.Collection = collection.Commands
 	case kind == "file" && doc.File(name) != nil:
-		target, x.Collection = doc.File(name), collectionExecutables
+		target = doc.File(name)
+		x.Collection = collectionExecutables
 	default:
 		return x, false
 	}
-	x.Resource, x.Risky = target.Ref().Key, inheritRisky(h.Risky, RiskyOf(doc, target))
+	x.Resource = target.Ref().Key
+	x.Risky = inheritRisky(h.Risky, RiskyOf(doc, target))
 	return x, true
 }
 
@@ -89,7 +97,8 @@ func (x Reactions) lookup(ref model.ResourceRef) (keys []string, named bool) {
 	}
 	for _, address := range x.doc.Addresses(ref) {
 		more, ok := x.notifies[address]
-		keys, named = append(keys, more...), named || ok
+		keys = append(keys, more...)
+		named = named || ok
 	}
 	slices.Sort(keys)
 	return slices.Compact(keys), named
@@ -127,7 +136,8 @@ func (p *planner) reactions() reacting {
 	}
 	at := slices.IndexFunc(p.reacting, func(x reacting) bool { return x.ctx.ID == p.ctx.ID })
 	if at < 0 {
-		at, p.reacting = len(p.reacting), append(p.reacting, reacting{ReactionsOf(&p.app.Document), p.ctx, p.app, map[resourceKey]bool{}})
+		at = len(p.reacting)
+		p.reacting = append(p.reacting, reacting{ReactionsOf(&p.app.Document), p.ctx, p.app, map[resourceKey]bool{}})
 	}
 	return p.reacting[at]
 }
@@ -158,13 +168,16 @@ func (p *planner) reapply(r model.Resource) {
 // that are.
 func (p *planner) addReactions() {
 	p.reactions()
-	ctx, app := p.ctx, p.app
+	ctx := p.ctx
+	app := p.app
 	for _, x := range p.reacting {
-		p.ctx, p.app = x.ctx, x.app
+		p.ctx = x.ctx
+		p.app = x.app
 		p.addRestarts()
 		p.addReactionsOf(func(Reaction) bool { return true })
 	}
-	p.ctx, p.app = ctx, app
+	p.ctx = ctx
+	p.app = app
 }
 
 // addRestarts makes the running services of the current application follow its reapplied files, as they do after a correction. A service
@@ -186,7 +199,9 @@ func (p *planner) addRestarts() {
 			continue
 		}
 		t := p.serviceAction(s, "restart")
-		t.Action, t.Handles, t.IfNotified = ifRunning+"restart", "restart service://"+s.Name, true
+		t.Action = ifRunning + "restart"
+		t.Handles = "restart service://" + s.Name
+		t.IfNotified = true
 		t.Description += ", if it runs and a file has changed"
 		for _, n := range files {
 			file := &p.draft.Tasks[n]
@@ -215,7 +230,8 @@ func (p *planner) addReactionsOf(wanted func(Reaction) bool) {
 		}
 		if wanted(x) && (due[x.Handles] || own.reapplied[subject]) {
 			p.action(x.handler, x.do, func(t *model.Task) {
-				t.Handles, t.IfNotified = x.Handles, true
+				t.Handles = x.Handles
+				t.IfNotified = true
 				t.Description += ", if a resource of its handler has changed"
 			})
 		}

@@ -46,7 +46,8 @@ func (e edit) draft() Draft {
 		d.Kept = keptExpansion(e.was, p)
 		return d
 	}
-	p.lost, p.former = e.was.failed != nil, ReactionsOf(&e.was.app.Document)
+	p.lost = e.was.failed != nil
+	p.former = ReactionsOf(&e.was.app.Document)
 	o := &owed{}
 	if !e.byMachine || p.lost {
 		o = p.listOwed(&e.was.app.Document, false)
@@ -76,18 +77,21 @@ func (e edit) changes(key string) bool {
 	if slices.Contains(e.keys, key) || e.was.failed != nil {
 		return true
 	}
-	was, is := e.was.renderer(), e.is.renderer()
+	was := e.was.renderer()
+	is := e.is.renderer()
 	return !bytes.Equal(was.defaults[key], is.defaults[key]) || !e.byMachine && len(SecretOwners(is.derived[key])) > 0
 }
 
 // unchangedFiles returns the files that have the same description and template as before, and read none of the keys. They are not rendered,
 // so that the upload of one file does not render thousands.
 func (e edit) unchangedFiles(keys []string, o *owed) map[model.ResourceRef]bool {
-	was, is := e.was.app, e.is.app
+	was := e.was.app
+	is := e.is.app
 	if was.Document.Format != is.Document.Format {
 		return nil
 	}
-	old, same := map[string]*model.File{}, map[model.ResourceRef]bool{}
+	old := map[string]*model.File{}
+	same := map[model.ResourceRef]bool{}
 	for _, f := range was.Document.AllFiles() {
 		old[f.Name] = f
 	}
@@ -104,7 +108,8 @@ func (e edit) markForced(before, is *Draft, keys []string) {
 	if e.byMachine || !e.force && len(before.Secrets)+len(is.Secrets) == 0 {
 		return
 	}
-	secret, each := map[resourceKey]bool{}, map[model.ResourceRef]string{}
+	secret := map[resourceKey]bool{}
+	each := map[model.ResourceRef]string{}
 	for _, t := range slices.Concat(before.Tasks, is.Tasks) {
 		secret[keyOfTask(&t)] = secret[keyOfTask(&t)] || t.Secret
 	}
@@ -138,11 +143,13 @@ func (p *planner) reachedMachine() bool {
 
 // changedDefaults returns the keys of parameters whose effective values differ between two planners.
 func changedDefaults(was, is *planner) (keys []string) {
-	old, current := was.app.Document.Parameters, is.app.Document.Parameters
+	old := was.app.Document.Parameters
+	current := is.app.Document.Parameters
 	if reflect.DeepEqual(old, current) {
 		return nil
 	}
-	from, to := listedChain(was.r, lookup.OwnerOf(was.ctx)), listedChain(is.r, lookup.OwnerOf(is.ctx))
+	from := listedChain(was.r, lookup.OwnerOf(was.ctx))
+	to := listedChain(is.r, lookup.OwnerOf(is.ctx))
 	for _, p := range slices.Concat(old, current) {
 		if !slices.Contains(keys, p.Key) && valueAt(was.r, from, p.Key) != valueAt(is.r, to, p.Key) {
 			keys = append(keys, p.Key)
@@ -179,7 +186,8 @@ func heldFacts(r state.Reader, ctx *model.ContextRow) string {
 // FactsDraft plans what changed facts mean for a context, together with the properties whose earlier values it has kept. If they would release
 // a resource, or make the expansion fail, it returns the reason instead: a machine must not uninstall anything by what it reports.
 func FactsDraft(before, after state.Reader, ctx *model.ContextRow, changed []string) (d Draft, held string) {
-	was, is := newPlanner(before, ctx), newPlanner(after, ctx)
+	was := newPlanner(before, ctx)
+	is := newPlanner(after, ctx)
 	if was == nil || is == nil || is.app.Document.Format != model.Format2 {
 		return Draft{}, ""
 	}
@@ -224,7 +232,8 @@ func firstDropped(was, is *planner) string {
 
 // Reapply plans to apply all resources of an application, and to release those that it had only before.
 func Reapply(before, after state.Reader, ctx *model.ContextRow) Draft {
-	was, is := newPlanner(before, ctx), newPlanner(after, ctx)
+	was := newPlanner(before, ctx)
+	is := newPlanner(after, ctx)
 	if was == nil || is == nil {
 		return Draft{}
 	}

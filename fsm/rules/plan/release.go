@@ -66,7 +66,8 @@ func declarations(r state.Reader, hostID, exceptContext string) (all []declarati
 		for _, res := range inOrder(&a.Document) {
 			key := sharedKey(res.Ref().Type, res.Ref().Key)
 			if _, ok := at[key]; !ok {
-				at[key], all = len(all), append(all, declaration{ctx, res})
+				at[key] = len(all)
+				all = append(all, declaration{ctx, res})
 			}
 		}
 	}
@@ -112,7 +113,8 @@ func (p *planner) beginRemoval(resources []model.Resource, why reason) *removal 
 		if kept[sharedKey(ref.Type, ref.Key)] {
 			continue
 		}
-		restarts[ref], early[ref] = p.reactions().Restarts(r), placeOf(r) == model.AfterServices
+		restarts[ref] = p.reactions().Restarts(r)
+		early[ref] = placeOf(r) == model.AfterServices
 		if why != edited { // a service that stays is not reloaded
 			restarts[ref] = RestartsServices(r)
 		}
@@ -120,7 +122,8 @@ func (p *planner) beginRemoval(resources []model.Resource, why reason) *removal 
 			m.reasons[ref] = why
 		}
 		if i, ok := at[sharedKey(ref.Type, ref.Key)]; !ok {
-			own, m.risky[ref] = append(own, ref), p.riskyRelease(r)
+			own = append(own, ref)
+			m.risky[ref] = p.riskyRelease(r)
 		} else if m.shared[i] = true; m.others[i].Ref().Key != ref.Key {
 			p.forget(ref)
 		}
@@ -132,7 +135,8 @@ func (p *planner) beginRemoval(resources []model.Resource, why reason) *removal 
 	for _, ref := range own {
 		if ref.Type == model.TypeServices {
 			t := m.task(ref)
-			t.Action, t.Description = actionStop, "Stop service "+ref.Key
+			t.Action = actionStop
+			t.Description = "Stop service " + ref.Key
 			if !t.Purge {
 				t.Description += " unless it ran before"
 			}
@@ -140,7 +144,8 @@ func (p *planner) beginRemoval(resources []model.Resource, why reason) *removal 
 		}
 	}
 	m.handOver(false)
-	last, nested := releasedLast(), []string{model.TypeDirectories, collectionMounts}
+	last := releasedLast()
+	nested := []string{model.TypeDirectories, collectionMounts}
 	slices.SortStableFunc(own, func(a, b model.ResourceRef) int {
 		if slices.Contains(nested, a.Type) && slices.Contains(nested, b.Type) {
 			return cmp.Or(cmp.Compare(b.Key, a.Key), cmp.Compare(b.Type, a.Type)) // each before its parent, a mount before its directory
@@ -153,7 +158,8 @@ func (p *planner) beginRemoval(resources []model.Resource, why reason) *removal 
 		if own[0].Type == model.TypePackages {
 			m.react()
 		}
-		if num := p.add(m.task(own[0])); restarts[own[0]] {
+		num := p.add(m.task(own[0]))
+		if restarts[own[0]] {
 			m.files = append(m.files, num)
 		}
 		own = own[1:]
@@ -205,20 +211,23 @@ func (m *removal) handOver(services bool) {
 		if p.ctx != d.ctx {
 			p.setContext(d.ctx)
 		}
-		if p.files = nil; services && m.shared[i] {
+		p.files = nil
+		if services && m.shared[i] {
 			p.files = m.files
 		} else if services {
 			p.files = written
 		}
 		num := len(p.draft.Tasks)
-		if p.apply(d.Resource); num == len(p.draft.Tasks) {
+		p.apply(d.Resource)
+		if num == len(p.draft.Tasks) {
 			continue
 		}
 		if m.shared[i] {
 			p.draft.Tasks[num].Description = "Keep " + noun(d.Ref()) + " as application " + p.app.Name + " describes it"
 		}
 		if RestartsServices(d.Resource) {
-			m.files, m.written[d.ctx.ID] = append(m.files, num), append(written, num)
+			m.files = append(m.files, num)
+			m.written[d.ctx.ID] = append(written, num)
 		}
 	}
 }
@@ -229,7 +238,10 @@ func (m *removal) task(ref model.ResourceRef) model.Task {
 		title = "Purge "
 	}
 	t := m.p.task(ref, VerbRelease, title+noun(ref))
-	t.Monitor, t.Purge, t.Dropped, t.Risky = new(bool), m.reasons[ref] == purged, m.reasons[ref] == edited, m.risky[ref]
+	t.Monitor = new(bool)
+	t.Purge = m.reasons[ref] == purged
+	t.Dropped = m.reasons[ref] == edited
+	t.Risky = m.risky[ref]
 	m.p.notify(&t, ref)
 	return t
 }

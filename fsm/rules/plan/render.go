@@ -52,7 +52,8 @@ func resolveChain(r state.Reader, orgID string, chain Chain, see See) (*Renderer
 	state.Admit(r, orgID)
 	out := &Renderer{r: r, chain: chain, marks: newMarks(r, orgID), sources: map[string]model.Source{}, see: see}
 	if chain.templateOf() != nil {
-		out.defaults, out.items = variables{}, map[string]itemList{}
+		out.defaults = variables{}
+		out.items = map[string]itemList{}
 	}
 	vars := map[string]json.RawMessage{}
 	for _, e := range out.chain.resolve(r) {
@@ -135,9 +136,11 @@ func dataOf(r state.Reader, host *model.HostRow, vars map[string]json.RawMessage
 	about.Set("organization", freemarker.Text(lookup.OrganizationName(r, host.OrgID)))
 	about.Set("uuid", freemarker.Text(host.ID))
 	vars[HostVariable] = nil
-	data, size := freemarker.NewObject(), 0
+	data := freemarker.NewObject()
+	size := 0
 	for _, key := range slices.Sorted(maps.Keys(vars)) {
-		if size += freemarker.JSONMemory(vars[key]); size > freemarker.MaxDataMemory {
+		size += freemarker.JSONMemory(vars[key])
+		if size > freemarker.MaxDataMemory {
 			return nil, &freemarker.Error{Template: "data", Phase: freemarker.DataPhase, Kind: freemarker.Limit,
 				Message: fmt.Sprintf("the settings take more than %d bytes together", freemarker.MaxDataMemory)}
 		}
@@ -169,7 +172,8 @@ func (re *Renderer) file(k model.TemplatedRow, f *model.File) ([]byte, []model.S
 	case p.template == nil:
 		return bytes.Clone(p.content), nil, nil
 	}
-	re.timed, re.bound = re.timed || p.timed(), model.BindingOf(f)
+	re.timed = re.timed || p.timed()
+	re.bound = model.BindingOf(f)
 	text, read, err := re.render(context.Background(), p.template)
 	return []byte(text), read, err
 }
@@ -188,7 +192,8 @@ func (re *Renderer) text(name string, template []byte) ([]byte, []model.Source, 
 func parsedFile(r state.Reader, k model.TemplatedRow, f *model.File) parsed {
 	start, end := f.Marks()
 	return state.Cached(r, parsedKey{k.Base().OrgID, k.State().Files[f.Name].Content, model.InstanceOf(f.Name), start, end}, func() (p parsed) {
-		if p.content = storedContent(r, k, f.Name); isText(p.content) {
+		p.content = storedContent(r, k, f.Name)
+		if isText(p.content) {
 			p.template, p.err = parseTemplate(f, p.content)
 		}
 		return p

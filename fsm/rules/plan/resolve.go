@@ -46,7 +46,8 @@ func listedChain(r state.Reader, o model.Owner) Chain {
 // ChainOf returns the chain of an owner.
 func ChainOf(r state.Reader, o model.Owner) Chain {
 	c := Chain{Templated: lookup.TemplatedOfOwner(r, o)}
-	at, grouped := o, true
+	at := o
+	grouped := true
 	switch o.Level {
 	case model.LevelPlatform, model.LevelDistribution:
 		c.Owners = append(c.Owners, o)
@@ -63,7 +64,8 @@ func ChainOf(r state.Reader, o model.Owner) Chain {
 		if !ok {
 			return c
 		}
-		c.Owners, grouped = append(c.Owners, at), false
+		c.Owners = append(c.Owners, at)
+		grouped = false
 		at = model.Owner{Level: model.LevelHost, OrgID: o.OrgID, ID: hostID}
 	case model.LevelHostgroup, model.LevelRole:
 		c.Owners = append(c.Owners, at)
@@ -186,15 +188,21 @@ func resolveKey(r state.Reader, c Chain, key string, seen []string) (Effective, 
 		e.Schema = row.Schema
 	}
 	e.From = lookup.OwnerPath(r, row.Owner)
-	e.Value, e.Owner, e.Listed = row.Value, row.Owner, row.Hosts != ""
+	e.Value = row.Value
+	e.Owner = row.Owner
+	e.Listed = row.Hosts != ""
 	switch row.Kind() {
 	case model.SettingLink:
 		at, ok := followLink(r, row, seen)
-		if e.property = at.property; ok {
-			e.Value, e.Owner, e.Listed = at.Value, at.Owner, at.Listed
+		e.property = at.property
+		if ok {
+			e.Value = at.Value
+			e.Owner = at.Owner
+			e.Listed = at.Listed
 		}
 	case model.SettingProperty:
-		e.Value, e.Owner = nil, model.Owner{Level: model.LevelHost, OrgID: row.Owner.OrgID, ID: c.host}
+		e.Value = nil
+		e.Owner = model.Owner{Level: model.LevelHost, OrgID: row.Owner.OrgID, ID: c.host}
 		e.property = c.host + "/" + row.Property
 		if inst, ok := state.Get[model.InstanceRow](r, c.host); ok {
 			if v, ok := inst.Property(row.Property); ok {

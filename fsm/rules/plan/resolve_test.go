@@ -76,7 +76,8 @@ func TestLinkSettings(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
 	w.App(rulestest.WebApp)
-	h1, h2 := w.Host("h1", "web"), w.Host("h2")
+	h1 := w.Host("h1", "web")
+	h2 := w.Host("h2")
 	link := func(to string) {
 		w.Set(w.Context(h1, "web"), model.Setting{Key: "port", Value: rulestest.Value(`"default"`), Link: to})
 	}
@@ -151,7 +152,8 @@ func TestSecretsThroughLinks(t *testing.T) {
 	w := rulestest.New(t)
 	w.App(rulestest.WebApp)
 	h := w.Host("h1", "web")
-	org, host := w.Owner(model.LevelOrganization, w.Org), w.Owner(model.LevelHost, h)
+	org := w.Owner(model.LevelOrganization, w.Org)
+	host := w.Owner(model.LevelHost, h)
 	w.Set(org, model.Setting{Key: "own", Value: rulestest.Value(`"s3cret"`), Schema: rulestest.Value(`{"secret":true}`)})
 	w.Set(org, model.Setting{Key: "pass", Value: rulestest.Value(`"s3cret"`)}) // secret by the schema of a parameter
 	w.Set(org, model.Setting{Key: "plain", Value: rulestest.Value(`"open"`)})

@@ -101,7 +101,8 @@ func (p *planner) markAction(mark *model.Risky, do model.Action) {
 
 // describeRisk says for a dry run how a change is guarded, or that it should be. It returns "" for other changes.
 func describeRisk(tasks []model.Task) string {
-	timeout, checks := 0, ""
+	timeout := 0
+	checks := ""
 	for _, t := range tasks {
 		if t.Risky == nil {
 			continue

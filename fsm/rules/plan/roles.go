@@ -20,7 +20,8 @@ type RoleSecret struct {
 // RoleSecrets returns the secrets that the settings and applications of a role contain or may read. It leaves out the settings of single
 // hosts, which a machine cannot get by joining a role.
 func RoleSecrets(r state.Reader, role *model.RoleRow) (all []RoleSecret) {
-	org, marked := lookup.OwnerOfOrganizationID(role.OrgID), newMarks(r, role.OrgID)
+	org := lookup.OwnerOfOrganizationID(role.OrgID)
+	marked := newMarks(r, role.OrgID)
 	owners := []model.Owner{lookup.OwnerOf(role)}
 	if len(role.AppIDs) > 0 {
 		owners = append(owners, org)

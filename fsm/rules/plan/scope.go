@@ -246,10 +246,13 @@ func (s *Scope) keys(ctx *model.ContextRow, differ bool) []string {
 		return nil
 	}
 	var was, is Chain
-	if o := lookup.OwnerOf(ctx); differ && len(s.places) > manyKeys {
-		was, is = listedChain(s.before, o), listedChain(s.after, o)
+	o := lookup.OwnerOf(ctx)
+	if differ && len(s.places) > manyKeys {
+		was = listedChain(s.before, o)
+		is = listedChain(s.after, o)
 	} else if differ {
-		was, is = ChainOf(s.before, o), ChainOf(s.after, o)
+		was = ChainOf(s.before, o)
+		is = ChainOf(s.after, o)
 	}
 	var keys []string
 	for _, p := range s.places {
@@ -311,7 +314,8 @@ func (s *Scope) Draft(r state.Reader, ctx *model.ContextRow) Draft {
 	if !slices.Contains(s.Write.Edited(), ctx.AppID) {
 		return s.settingsDraft(r, ctx)
 	}
-	was, p := newPlanner(s.before, ctx), newPlanner(r, ctx)
+	was := newPlanner(s.before, ctx)
+	p := newPlanner(r, ctx)
 	if was == nil || p == nil {
 		return Draft{}
 	}
@@ -330,7 +334,8 @@ func (p *planner) difference(doc *model.Application, o *owed, before, is Draft) 
 		was[doneKey(&before.Tasks[i])] = &before.Tasks[i]
 	}
 	out := &p.draft
-	out.Description, out.Secrets = is.Description, is.Secrets
+	out.Description = is.Description
+	out.Secrets = is.Secrets
 	removal := p.beginEdit(doc.Resources(), o)
 	now := map[int]int{}
 	for i, t := range is.Tasks {
@@ -358,7 +363,8 @@ func (p *planner) difference(doc *model.Application, o *owed, before, is Draft) 
 	removal.finishEdit()
 	if len(out.Tasks) > 0 {
 		out.templates = is.templates
-		out.Keys, out.Warnings = editedResources(out.Tasks, was), p.conflicts()
+		out.Keys = editedResources(out.Tasks, was)
+		out.Warnings = p.conflicts()
 	}
 	return p.draft
 }

@@ -74,7 +74,8 @@ func newMarks(r state.Reader, orgID string) marks {
 // of returns what is secret of the value of a key: according to the setting that applies, to any parameter of the organization with the key,
 // and to those of the settings that a link leads to.
 func (m marks) of(c Chain, key string, seen []string) *model.Secrecy {
-	out, row := m.parameters()[key], ActiveSetting(m.r, c, key)
+	out := m.parameters()[key]
+	row := ActiveSetting(m.r, c, key)
 	if row == nil {
 		return out
 	}
@@ -157,7 +158,8 @@ func machineSecrets(r state.Reader, h *model.HostRow) []model.Owner {
 
 // secretTexts returns the strings of all secret settings that apply to anything on a host.
 func secretTexts(r state.Reader, h *model.HostRow) []string {
-	owners, contexts := machineOwners(r, h), state.List[model.ContextRow](r, model.ContextsOf(h.ID))
+	owners := machineOwners(r, h)
+	contexts := state.List[model.ContextRow](r, model.ContextsOf(h.ID))
 	for _, ctx := range contexts {
 		owners = append(owners, lookup.OwnerOf(ctx))
 	}

@@ -17,7 +17,8 @@ func (s *Scope) Readers() []string {
 	var keys, apps []string
 	owners := map[model.Owner]bool{}
 	for _, p := range s.places {
-		if keys = append(keys, p.key); !owners[p.owner] {
+		keys = append(keys, p.key)
+		if !owners[p.owner] {
 			owners[p.owner] = true
 			apps = append(apps, installedBelow(s.after, p.owner)...)
 		}
@@ -90,7 +91,8 @@ func (s *Scope) settingsDraft(r state.Reader, ctx *model.ContextRow) Draft {
 	if len(keys) == 0 { // the write may still have removed the reason to keep an earlier value
 		return Draft{Compare: len(s.keys(ctx, false)) > 0 && heldFacts(r, ctx) != ""}
 	}
-	p, was := newPlanner(r, ctx), newPlanner(s.before, ctx)
+	p := newPlanner(r, ctx)
+	was := newPlanner(s.before, ctx)
 	if p == nil || was == nil {
 		return Draft{}
 	}
@@ -141,7 +143,8 @@ func (s *Scope) settingsDraft(r state.Reader, ctx *model.ContextRow) Draft {
 	}
 	slices.Sort(named)
 	p.draft.Description = what + " of application " + p.app.Name + ": " + strings.Join(slices.Compact(named), ", ") + " changed"
-	p.draft.Keys, p.draft.Warnings = keys, p.conflicts()
+	p.draft.Warnings = p.conflicts()
+	p.draft.Keys = keys
 	if len(keys) > maxEdited {
 		p.draft.Keys = []string{model.KeySettings}
 	}
@@ -162,7 +165,8 @@ func (p *planner) applyIfOwed(res model.Resource, o *owed) bool {
 
 // uses returns the variables that a resource of the application may read.
 func (p *planner) uses(res model.Resource) freemarker.Uses {
-	uses, b := p.ownUses(res), model.BindingOf(res)
+	uses := p.ownUses(res)
+	b := model.BindingOf(res)
 	if b.Each == "" && b.Secret == "" {
 		return uses
 	}
@@ -209,7 +213,8 @@ func (p *planner) inputs(f *model.File) string {
 		return ""
 	}
 	start, end := f.Marks()
-	all, uses := []string{string(file.content), start, end}, usesOf(p.r, p.app, f)
+	all := []string{string(file.content), start, end}
+	uses := usesOf(p.r, p.app, f)
 	if uses.Reads(HostVariable) {
 		all = append(all, lookup.Path(p.r, p.host), p.host.Description)
 	}
@@ -232,11 +237,13 @@ const maxEdited = 16
 func editedResources(tasks []model.Task, was map[string]*model.Task) (keys []string) {
 	for i := range tasks {
 		t := &tasks[i]
-		old, key := was[doneKey(t)], model.KeyResource+t.Collection+"/"+t.Resource
+		old := was[doneKey(t)]
+		key := model.KeyResource + t.Collection + "/" + t.Resource
 		if t.Verb == verbAct || slices.Contains(keys, key) || old != nil && !t.Secret && bytes.Equal(old.Want, t.Want) && sameContent(old, t) {
 			continue
 		}
-		if keys = append(keys, key); len(keys) > maxEdited {
+		keys = append(keys, key)
+		if len(keys) > maxEdited {
 			return []string{model.KeyResource}
 		}
 	}

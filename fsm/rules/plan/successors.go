@@ -130,7 +130,8 @@ func indexApplies(tasks []model.Task, files map[string][]string) applies {
 // needing returns the tasks that cannot run while the resource of a release is there. If one takes its path, it is the last of them.
 // Otherwise any later task may be the successor.
 func (a applies) needing(t *model.Task, files map[string][]string) extent {
-	sharing, name := a.shares[shareOf(t)].with(a.inFilesOf[t.Collection]), pathOf(t)
+	sharing := a.shares[shareOf(t)].with(a.inFilesOf[t.Collection])
+	name := pathOf(t)
 	if name == "" {
 		return sharing.until(a.all)
 	}
@@ -166,31 +167,39 @@ func placeReleases(tasks []model.Task, contents map[int][]byte) ([]model.Task, m
 		end = len(tasks)
 	}
 	needs := listNeeds(tasks)
-	order, position := make([]int, len(tasks)), make([]int, len(tasks))
+	order := make([]int, len(tasks))
+	position := make([]int, len(tasks))
 	for i := range tasks {
 		t := &tasks[i]
-		order[i], position[i], t.Successor = i, 2*i+1, ""
+		order[i] = i
+		position[i] = 2*i + 1
+		t.Successor = ""
 		if need := needs[i]; need.found {
-			position[i], t.Successor = 2*need.first, tasks[need.last].Collection+"/"+tasks[need.last].Resource
+			position[i] = 2 * need.first
+			t.Successor = tasks[need.last].Collection + "/" + tasks[need.last].Resource
 		} else if t.Verb == VerbRelease && i < end {
 			position[i] = 2 * end
 		}
 	}
 	slices.SortStableFunc(order, func(a, b int) int { return position[a] - position[b] })
-	out, now, moved := make([]model.Task, len(tasks)), make([]int, len(tasks)), map[int][]byte{}
+	out := make([]model.Task, len(tasks))
+	now := make([]int, len(tasks))
+	moved := map[int][]byte{}
 	for num, i := range order {
 		now[i] = num
 	}
 	for num, i := range order {
 		t := tasks[i]
-		t.OrderNum, t.Restart = num, nil
+		t.OrderNum = num
+		t.Restart = nil
 		for _, from := range tasks[i].Restart {
 			if now[from] < num {
 				t.Restart = append(t.Restart, now[from])
 			}
 		}
 		slices.Sort(t.Restart)
-		if out[num] = t; contents[i] != nil {
+		out[num] = t
+		if contents[i] != nil {
 			moved[num] = contents[i]
 		}
 	}
@@ -200,7 +209,9 @@ func placeReleases(tasks []model.Task, contents map[int][]byte) ([]model.Task, m
 // listNeeds returns for each release the applies that need it to have run.
 func listNeeds(tasks []model.Task) []extent {
 	files := filesOfCollections()
-	a, needs, restarts := indexApplies(tasks, files), make([]extent, len(tasks)), make([]extent, len(tasks))
+	a := indexApplies(tasks, files)
+	needs := make([]extent, len(tasks))
+	restarts := make([]extent, len(tasks))
 	starting := a.collections[model.TypeServices] // they may need the port of a service that stops
 	for i, t := range tasks {
 		if t.Verb == VerbRelease && t.Collection == model.TypePackages {
@@ -218,7 +229,8 @@ func listNeeds(tasks []model.Task) []extent {
 		switch same := a.collections[t.Collection]; {
 		case t.Verb != VerbRelease:
 		case t.Action == actionStop:
-			needs[i], stop = starting, starting
+			needs[i] = starting
+			stop = starting
 		case stop.found && model.IsEntryType(t.Collection):
 			needs[i] = stop.with(a.needing(t, files)).until(same)
 		default:

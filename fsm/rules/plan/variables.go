@@ -80,9 +80,11 @@ func (re *Renderer) load(host *model.HostRow, vars variables) {
 	app := re.chain.templateOf()
 	if app != nil {
 		vars[FactsVariable] = model.ToJSON(re.facts(host))
-		re.compiled, re.derived = compile(re.r, app), map[string][]model.Source{}
+		re.compiled = compile(re.r, app)
+		re.derived = map[string][]model.Source{}
 	}
-	if re.data, re.err = dataOf(re.r, host, vars); app == nil {
+	re.data, re.err = dataOf(re.r, host, vars)
+	if app == nil {
 		return
 	}
 	for _, p := range app.Document.Parameters {
@@ -92,16 +94,21 @@ func (re *Renderer) load(host *model.HostRow, vars variables) {
 		}
 		value, read, err := re.evaluateJSON(template)
 		if err != nil && re.see != nil && !re.see.All(read) { // it cannot compute with masks
-			value, err = json.RawMessage(lookup.Mask), nil
+			value = json.RawMessage(lookup.Mask)
+			err = nil
 		}
 		var decoded *freemarker.Value
-		if value = asTyped(value, p.Schema); err == nil {
+		value = asTyped(value, p.Schema)
+		if err == nil {
 			decoded, err = freemarker.DecodeJSON(value)
 		}
 		if err != nil {
 			re.err = &model.ExpansionError{Part: "parameter " + p.Key, Err: fmt.Errorf("value: %w", err)}
 		}
-		if re.defaults[p.Key], re.derived[p.Key], re.data = value, read, re.data.With(p.Key, decoded); decoded != nil {
+		re.defaults[p.Key] = value
+		re.derived[p.Key] = read
+		re.data = re.data.With(p.Key, decoded)
+		if decoded != nil {
 			vars[p.Key] = value
 		}
 	}
@@ -149,14 +156,16 @@ func (re *Renderer) scope() (*freemarker.Value, []model.Source, error) {
 	if re.err != nil { // that depends on all settings
 		return nil, re.sourcesOf(freemarker.Uses{Any: true}), re.err
 	}
-	if delete(re.derived, itemVariable); b.Each == "" || re.compiled == nil {
+	delete(re.derived, itemVariable)
+	if b.Each == "" || re.compiled == nil {
 		return re.data, nil, nil
 	}
 	list, ok := re.items[b.Each]
 	if !ok { // Expand has seen masks in the items
 		re.bound = model.Binding{}
 		list.items, list.err = model.Items(json.RawMessage(b.Each), re.evaluator(&list.read))
-		re.bound, re.items[b.Each] = b, list
+		re.bound = b
+		re.items[b.Each] = list
 	}
 	if list.err != nil || b.Index >= len(list.items) || len(list.items) != b.Count {
 		return nil, list.read, fmt.Errorf("each: %w", cmp.Or(list.err, errors.New("the number of its items depends on a secret")))
@@ -181,7 +190,8 @@ func (p *planner) withSecrets(r model.Resource) (model.Resource, []model.Owner, 
 	if b.Secret == "" {
 		return r, nil, nil
 	}
-	re, read := p.renderer(), []model.Source{}
+	re := p.renderer()
+	read := []model.Source{}
 	re.bound = b
 	value, err := re.evaluator(&read)(b.Secret)
 	text := textOf(asTyped(value, json.RawMessage(`{"type":"string"}`)))

@@ -23,7 +23,8 @@ func WrittenDiffs(r state.Reader, c *model.Change) map[int]string {
 			files[t.Resource] = t
 		}
 	}
-	diffs, budget := map[int]string{}, maxWrittenBytes
+	diffs := map[int]string{}
+	budget := maxWrittenBytes
 	o := HostPlan{Budget: &budget}
 	for num := c.OrderNum - 1; num >= max(c.OrderNum-maxEarlierChange, 0) && len(files) > 0; num-- {
 		earlier, ok := state.Find[model.Change](r, model.ChangeNumbered(c.HostID, num))

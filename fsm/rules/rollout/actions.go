@@ -208,13 +208,15 @@ func (t *target) configure() error {
 
 // set writes or deletes a setting of the host, or of its application. An undo has the whole earlier setting instead of a value.
 func (t *target) set() error {
-	owner, trigger := t.owner(), orchestrate.Trigger{Handlers: true}
+	owner := t.owner()
+	trigger := orchestrate.Trigger{Handlers: true}
 	doc := model.Setting{Key: t.Key, Value: t.Value}
 	t.undo = &model.HostAction{Action: "unset", Application: t.Application, Key: t.Key}
 	old, exists := state.Get[model.SettingRow](t.tx, model.SettingKey(owner.ID, t.Key))
 	if exists {
 		doc.Schema = old.Schema
-		t.undo.Action, t.undo.Settings = "set", []model.Setting{lookup.SettingDoc(old)}
+		t.undo.Action = "set"
+		t.undo.Settings = []model.Setting{lookup.SettingDoc(old)}
 	}
 	switch {
 	case t.Action == "unset" && !exists:
@@ -268,7 +270,8 @@ func onHost(f func(tx *state.Tx, orgID, hostID string) error) func(t *target) er
 
 // queued records the change of an action. Without one, a selected host is skipped.
 func (t *target) queued(c *model.Change, err error) error {
-	if t.result = c; err == nil && c == nil && !t.alone {
+	t.result = c
+	if err == nil && c == nil && !t.alone {
 		return skip("there is nothing to do")
 	}
 	return err

@@ -16,7 +16,8 @@ import (
 // describeHost returns the document of a host, its applications and its last change.
 func describeHost(s *rulestest.Site, name string) []any {
 	s.T.Helper()
-	view, id := s.DB.Local(), s.IDs[name]
+	view := s.DB.Local()
+	id := s.IDs[name]
 	changes := agents.ByNumber(state.List[model.Change](view, model.ChangesOf(id)))
 	docs := []any{s.HostDoc(id), changes[len(changes)-1].Description}
 	for _, c := range lookup.Contexts(view, s.Org, id) {

@@ -66,7 +66,8 @@ func Terms(tx *state.Tx) (terms []string) {
 
 // turnDigests returns the digests of the hosts to which a dry run gives a turn in a rollout: those that it selects, resumes or retries.
 func (w World) turnDigests(ctx context.Context, tx *state.Tx, ro *model.RolloutRow) (orchestrate.Digests, error) {
-	view, out := tx.Before(), orchestrate.Digests{}
+	view := tx.Before()
+	out := orchestrate.Digests{}
 	old, exists := state.Get[model.RolloutRow](view, ro.Key())
 	if !exists && ro.Selected == "" || exists && !resumes(old, ro) && (ro.Halt == model.RolloutPaused || ro.Outcome != "") {
 		return out, nil
@@ -201,7 +202,8 @@ func (w World) stopsForPlan(tx *state.Tx, ro *model.RolloutRow, row *model.Rollo
 	}
 	differs, err := w.differs(tx.Before(), ro, row)
 	if differs { // it names no host, since not all who see the rollout may see that
-		ro.Halt, ro.Reason = model.RolloutStopped, differsFromPlan+acceptHint(ro)
+		ro.Reason = differsFromPlan + acceptHint(ro)
+		ro.Halt = model.RolloutStopped
 	}
 	return differs, err
 }

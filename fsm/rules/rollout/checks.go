@@ -88,7 +88,8 @@ func (w World) MayCheck(r state.Reader, author model.JobActor, h *model.HostRow)
 // afterCheck continues the turn of a host whose check has ended. The result is out of date if the host has got more work meanwhile.
 func afterCheck(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
 	done, ok := agents.ExecutionOf(tx, row, row.Awaits)
-	if row.Awaits = ""; !ok || row.Check != model.CheckRunning {
+	row.Awaits = ""
+	if !ok || row.Check != model.CheckRunning {
 		return state.Put(tx, row)
 	}
 	return endCheck(tx, ro, row, done.Failure)
@@ -107,7 +108,8 @@ func endCheck(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow, fai
 	case failure != "":
 		return failCheck(tx, row, fmt.Sprintf("the check failed%s: %s", map[bool]string{true: " after the soak"}[soaked], failure))
 	case !soaked && ro.Waves.SoakTime() > 0:
-		row.Check, row.SoakEnds = model.CheckSoaking, tx.Now().Add(ro.Waves.SoakTime())
+		row.Check = model.CheckSoaking
+		row.SoakEnds = tx.Now().Add(ro.Waves.SoakTime())
 		return state.Put(tx, row)
 	}
 	row.Check = model.CheckPassed

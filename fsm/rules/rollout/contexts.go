@@ -50,13 +50,15 @@ func (v Viewer) Context(ro *model.RolloutRow) model.OrchestrationContext {
 }
 
 func (v Viewer) context(all, s status, operations bool) model.OrchestrationContext {
-	rollout, org := v.describe(all, s), lookup.OrganizationName(v.State, s.OrgID)
+	rollout := v.describe(all, s)
+	org := lookup.OrganizationName(v.State, s.OrgID)
 	doc := model.OrchestrationContext{
 		UUID: s.ID, Organization: org, Orchestration: s.Orchestration.Name, OrchestrationVersion: s.Orchestration.Version, CreatedBy: s.Actor,
 		Created: rollout.Created, Progress: progress(all.runState(), s.Created, time.Time{}), HostQueues: []model.HostQueue{},
 		Actions: slices.DeleteFunc(all.runVerbs(v.State), func(verb string) bool { return !v.may(all, verb) }),
 	}
-	if doc.Reason = rollout.Reason; !all.state().Open() {
+	doc.Reason = rollout.Reason
+	if !all.state().Open() {
 		doc.Finished = rollout.Ended
 	}
 	gates := newPacer(v.State, s.RolloutRow)
@@ -74,7 +76,9 @@ func (v Viewer) context(all, s status, operations bool) model.OrchestrationConte
 			},
 			Progress: progress(h.State, row.Started, row.Ended),
 		}
-		if queue.Reason, queue.Error = h.Reason, h.Error; h.State == model.RolloutCanceled {
+		queue.Reason = h.Reason
+		queue.Error = h.Error
+		if h.State == model.RolloutCanceled {
 			queue.Error = "canceled"
 		} else if h.Error != "" && h.Step != "" {
 			queue.Error = "operation " + h.Step + ": " + h.Error
@@ -127,8 +131,10 @@ func (v Viewer) addTurn(doc *model.RolloutHost, s status, row *model.RolloutHost
 	if slices.ContainsFunc(s.Orchestration.Operations, func(op model.RunOperation) bool { return op.Action != "" && !op.Executes() }) {
 		addPatching(v.State, doc, &whole)
 	}
-	doc.Changes, doc.Step = whole.Changes, ""
-	n, last := len(row.Turn.Begun), row.Turn.Last()
+	doc.Changes = whole.Changes
+	doc.Step = ""
+	last := row.Turn.Last()
+	n := len(row.Turn.Begun)
 	switch e, awaits := agents.ExecutionOf(v.State, row, row.Awaits); {
 	case betweenOperations(row) && s.Halt == model.RolloutPaused:
 		doc.Reason = "the rollout is paused"

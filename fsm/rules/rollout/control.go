@@ -37,7 +37,8 @@ func load(r state.Reader, ro *model.RolloutRow) status {
 	s.inVain = ro.Orchestration != nil && !slices.ContainsFunc(s.rows, func(row *model.RolloutHostRow) bool { return row.State != model.RolloutSkipped })
 	if halt := ro.HaltIn(r.Epoch()); halt != ro.Halt && s.state().Open() {
 		restored := *ro
-		restored.Halt, restored.Reason = halt, "the cluster was restored or began a new epoch: check that it was not canceled or reverted meanwhile"
+		restored.Halt = halt
+		restored.Reason = "the cluster was restored or began a new epoch: check that it was not canceled or reverted meanwhile"
 		s.RolloutRow = &restored
 	}
 	return s
@@ -149,7 +150,8 @@ func newest(r state.Reader, orgID, after string) iter.Seq[*model.RolloutRow] {
 
 // verbs returns what can be done with the rollout now.
 func (s status) verbs(r state.Reader) []string {
-	now, verbs := s.state(), []string{}
+	now := s.state()
+	verbs := []string{}
 	canceling := s.Halt == model.RolloutCanceled
 	if s.restoredExecutions(r) { // any verb would make the rollout one of this epoch
 		return verbs
@@ -198,12 +200,15 @@ func Control(tx *state.Tx, old *model.RolloutRow, verb, hostID string) (*model.R
 		return nil, err
 	}
 	ro := *s.RolloutRow
-	ro.Active, ro.Epoch, ro.Expires = true, tx.Epoch(), time.Time{}
+	ro.Active = true
+	ro.Epoch = tx.Epoch()
+	ro.Expires = time.Time{}
 	if verb == VerbRetry { // it passes the gates by itself
 		ro.Clearance.Emergency = false
 	}
 	if verb == VerbRetry && ro.Orchestration != nil { // it goes on by itself once the hosts have succeeded
-		ro.Halt, ro.Reason = "", ""
+		ro.Halt = ""
+		ro.Reason = ""
 		gate.Declare(tx, ro.Orchestration.OtherHosts(), nil)
 	}
 	if verb == VerbResume || verb == VerbRetry && ro.Orchestration != nil {
@@ -213,14 +218,18 @@ func Control(tx *state.Tx, old *model.RolloutRow, verb, hostID string) (*model.R
 	}
 	switch {
 	case verb == VerbPause:
-		ro.Halt, ro.Reason = model.RolloutPaused, ""
+		ro.Halt = model.RolloutPaused
+		ro.Reason = ""
 	case verb == VerbResume:
 		if ro.Halt != model.RolloutPaused {
 			ro.Accepted = ro.Wave
 		}
-		ro.Halt, ro.Reason = "", ""
+		ro.Halt = ""
+		ro.Reason = ""
 	case verb == VerbCancel:
-		ro.Halt, ro.Outcome, ro.Reason = model.RolloutCanceled, model.RolloutCanceled, ""
+		ro.Halt = model.RolloutCanceled
+		ro.Outcome = model.RolloutCanceled
+		ro.Reason = ""
 	case hostID == "":
 		ro.Attempt++
 	default:
@@ -243,7 +252,8 @@ func (v Viewer) Preview(ro *model.RolloutRow, verb, hostID string) model.Plan {
 	var rows []*model.RolloutHostRow
 	switch verb {
 	case VerbResume:
-		out.Description, rows = "Resume: "+v.title(s), s.in(model.RolloutPending)
+		out.Description = "Resume: " + v.title(s)
+		rows = s.in(model.RolloutPending)
 	case VerbRetry:
 		out.Description = "Retry: " + v.title(s)
 		rows = slices.DeleteFunc(s.in(model.RolloutFailed), func(row *model.RolloutHostRow) bool { return hostID != "" && row.HostID != hostID })
@@ -266,10 +276,15 @@ func (w World) Revert(tx *state.Tx, of *model.RolloutRow, waves model.Waves, may
 		return nil, found, model.Errorf(model.Unavailable, "a write is still being planned: pause rollout %s now, or try again in a moment", of.ID)
 	}
 	ro = orchestrate.NewRollout(tx, of.OrgID)
-	ro.Replaces, ro.Reverts, ro.Title = of.ID, true, "Revert: "+strings.TrimPrefix(of.Title, "Revert: ")
+	ro.Replaces = of.ID
+	ro.Reverts = true
+	ro.Title = "Revert: " + strings.TrimPrefix(of.Title, "Revert: ")
 	old := *of
-	old.Active, old.Halt, old.Reason = true, model.RolloutCanceled, ""
-	old.Outcome, old.ReplacedBy = model.RolloutReverted, ro.ID
+	old.Active = true
+	old.Halt = model.RolloutCanceled
+	old.Reason = ""
+	old.Outcome = model.RolloutReverted
+	old.ReplacedBy = ro.ID
 	if err := state.Put(tx, &old); err != nil {
 		return nil, found, err
 	}
@@ -293,7 +308,8 @@ func (w World) Revert(tx *state.Tx, of *model.RolloutRow, waves model.Waves, may
 			hosts = append(hosts, h)
 		}
 	}
-	ro.Action, ro.Subjects = &model.HostAction{Action: actionRevert}, of.Subjects
+	ro.Action = &model.HostAction{Action: actionRevert}
+	ro.Subjects = of.Subjects
 	found, err = w.start(tx, ro, hosts, waves)
 	return ro, found, err
 }

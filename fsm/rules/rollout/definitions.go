@@ -125,7 +125,8 @@ const (
 
 // editActions returns the actions that edit the description of a host.
 func editActions() []Action {
-	application, key := required("application", applicationHelp), required("key", "key of the setting")
+	application := required("application", applicationHelp)
+	key := required("key", "key of the setting")
 	services := typed(model.ArgumentJSON, optional("services", servicesHelp))
 	return []Action{{
 		ActionDefinition: operate("install", "Install an application", application,

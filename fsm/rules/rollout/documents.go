@@ -131,7 +131,8 @@ func (v Viewer) describe(all, s status) model.Rollout {
 		Actions: slices.DeleteFunc(all.verbs(v.State), func(verb string) bool { return !v.may(all, verb) }),
 	}
 	if v.MayRead(s.Cause.EnvID, s.Cause.HostID) {
-		doc.Request, doc.Environment = s.Cause.Request, environmentName(v.State, s.Cause.EnvID)
+		doc.Request = s.Cause.Request
+		doc.Environment = environmentName(v.State, s.Cause.EnvID)
 	}
 	if len(s.rows) == len(all.rows) {
 		doc.Query = s.Query
@@ -143,7 +144,8 @@ func (v Viewer) describe(all, s status) model.Rollout {
 		doc.Reverts = s.Replaces
 	}
 	doc.Waves.Canary = ""
-	ended, count := s.Created, map[model.RolloutState]int{}
+	ended := s.Created
+	count := map[model.RolloutState]int{}
 	for _, row := range s.rows {
 		count[v.shownState(s, row)]++
 		if row.Ended.After(ended) {
@@ -160,7 +162,8 @@ func (v Viewer) describe(all, s status) model.Rollout {
 	}
 	switch {
 	case !doc.State.Open():
-		if doc.Ended = model.FormatTime(ended); s.inVain && s.Outcome == "" {
+		doc.Ended = model.FormatTime(ended)
+		if s.inVain && s.Outcome == "" {
 			doc.Reason = allSkipped
 		}
 	case s.Orchestration != nil && s.Outcome != "":
@@ -241,7 +244,8 @@ func (v Viewer) List(f Filter, after string, limit int) (docs []model.Rollout, l
 		if len(docs) == limit {
 			return docs, last
 		}
-		docs, last = append(docs, v.describe(all, s)), ro.Position()
+		docs = append(docs, v.describe(all, s))
+		last = ro.Position()
 	}
 	return docs, ""
 }
@@ -329,7 +333,8 @@ func (v Viewer) Progress(ro *model.RolloutRow) model.RolloutProgress {
 	all := v.load(ro)
 	s, _ := v.visible(all)
 	p := model.RolloutProgress{Rollout: v.describe(all, s), Failures: []model.RolloutFailure{}}
-	p.Failed, p.Pending = p.Counts.Failed, p.Counts.Pending+p.Counts.Running
+	p.Failed = p.Counts.Failed
+	p.Pending = p.Counts.Pending + p.Counts.Running
 	p.Processed = p.Hosts - p.Pending
 	if s.planning && s.Action == nil {
 		p.Pending++

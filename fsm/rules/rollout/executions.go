@@ -77,7 +77,11 @@ func (w World) execute(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHos
 	if h, ok := state.Get[model.HostRow](tx, row.HostID); ok && err == nil && !w.mayExecute(tx.Untracked(), ro.Author, h) {
 		err = model.Errorf(model.Forbidden, "not run: %s may no longer run commands on the host", ro.Author.Name)
 	}
-	row.State, row.Wave, row.Reason, row.Started, row.Ended = model.RolloutRunning, ro.Wave, "", tx.Now(), time.Time{}
+	row.State = model.RolloutRunning
+	row.Wave = ro.Wave
+	row.Reason = ""
+	row.Started = tx.Now()
+	row.Ended = time.Time{}
 	if err == nil {
 		err = agents.StartExecution(tx, row, actionOf(ro).execution(ro.Action))
 	}
@@ -118,7 +122,9 @@ func (s status) nextAfterRestore(r state.Reader) step {
 	ro := *s.RolloutRow
 	rows := s.in(model.RolloutPending)
 	if len(rows) == 0 {
-		ro.Epoch, ro.Halt, ro.Reason = r.Epoch(), "", ""
+		ro.Epoch = r.Epoch()
+		ro.Halt = ""
+		ro.Reason = ""
 	}
 	return step{rollout: &ro, rows: rows, each: giveUp(func(*model.RolloutHostRow) string { return agents.RestoredFailure })}
 }
@@ -133,7 +139,8 @@ func giveUp(why func(*model.RolloutHostRow) string) func(*state.Tx, *model.Rollo
 
 // nextExecutions decides the next step of an action that executes. Once only hosts remain that cannot begin, they have a limited time.
 func (w World) nextExecutions(r state.Reader, s status) step {
-	ro, pending := *s.RolloutRow, s.in(model.RolloutPending)
+	ro := *s.RolloutRow
+	pending := s.in(model.RolloutPending)
 	if ro.Halt == model.RolloutStopped { // the others wait for a resume
 		pending = s.where(s.retries)
 	}

@@ -53,7 +53,8 @@ func TestOnlyOneClaimOfTheOwnAgentIsGranted(t *testing.T) {
 	t.Parallel()
 	s := rulestest.NewSite(t, 2)
 	id := s.Act(waves{}, runTrue)
-	first, second := executionOn(s, id, "h00"), executionOn(s, id, "h01")
+	first := executionOn(s, id, "h00")
+	second := executionOn(s, id, "h01")
 	expectGrant(s, "h01", first, "a", false)
 	expectGrant(s, "h00", first, "a", true)
 	expectGrant(s, "h00", first, "a", true)
@@ -149,7 +150,8 @@ func TestOutputIsMaskedBoundedAndDeleted(t *testing.T) {
 	}{{6, "2J"}, {2, "deleted after 7 days"}, {90, ""}} {
 		s.Advance(time.Duration(c.days) * 24 * time.Hour)
 		_, _, err := cleaner.DeleteOld(t.Context(), s.DB)
-		if s.Must(err); c.want != "" {
+		s.Must(err)
+		if c.want != "" {
 			s.ExpectJSON(outputOf(s, id), c.want)
 		}
 	}
@@ -163,7 +165,10 @@ func TestHostsGetLittleOutputOnceTheRolloutHasMuch(t *testing.T) {
 	s := rulestest.NewSite(t, 2)
 	id := s.Act(waves{}, runTrue)
 	earlier := *executionOn(s, id, "h00")
-	earlier.Name, earlier.Done, earlier.Output, earlier.OutputSize = "others", true, "digest", 32<<20-3000
+	earlier.Name = "others"
+	earlier.Done = true
+	earlier.Output = "digest"
+	earlier.OutputSize = 32<<20 - 3000
 	s.Do(func(tx *state.Tx) error { return state.Put(tx, &earlier) })
 	for i, want := range []bool{true, false} {
 		finish(s, executionOn(s, id, s.Names[i]), strings.Repeat(strconv.Itoa(i), 2000), 1<<30)

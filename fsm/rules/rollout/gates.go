@@ -23,7 +23,8 @@ func newPacer(r state.Reader, ro *model.RolloutRow) pacer {
 	if ro.Clearance.Emergency || changesNoMachine(ro, ro.Waves) {
 		return p
 	}
-	if p.gates = orchestrate.GatesOf(r, ro.OrgID); len(p.gates) == 0 || actionOf(ro).executes() {
+	p.gates = orchestrate.GatesOf(r, ro.OrgID)
+	if len(p.gates) == 0 || actionOf(ro).executes() {
 		return p
 	}
 	for _, other := range state.List[model.RolloutRow](r, model.ActiveRolloutsOf(ro.OrgID)) {
@@ -140,7 +141,8 @@ func (w World) prepareGates(tx *state.Tx, ro *model.RolloutRow, ids []string, wa
 	if err := orchestrate.MarkPaced(tx, ro, ids, nil); err != nil || !editsDescription(ro) || len(orchestrate.GatesOf(tx, ro.OrgID)) == 0 {
 		return err
 	}
-	trial, tried := state.DryRun(tx.Before(), tx.Actor()), *ro
+	trial := state.DryRun(tx.Before(), tx.Actor())
+	tried := *ro
 	for _, id := range ids[:min(len(ids), maxTried)] {
 		_, _ = w.carryOut(trial, &tried, id) // a host that fails is not changed
 	}

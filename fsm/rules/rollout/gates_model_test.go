@@ -68,7 +68,8 @@ func (f *fleet) setGates(m move) error {
 
 func (f *fleet) passHalfDay(move) error {
 	f.Advance(12 * time.Hour)
-	f.gating.counted, f.decided = nil, f.DB.Local().WithTime(f.DB.Now().Add(-12*time.Hour))
+	f.gating.counted = nil
+	f.decided = f.DB.Local().WithTime(f.DB.Now().Add(-12 * time.Hour))
 	f.logf("it is %d o'clock", f.DB.Now().UTC().Hour())
 	return nil
 }
@@ -80,7 +81,8 @@ func (f *fleet) approve(move) error {
 	}
 	m := f.gating.stored[0]
 	f.logf("approve the next request")
-	f.gating.stored, f.gating.approved = f.gating.stored[1:], true
+	f.gating.stored = f.gating.stored[1:]
+	f.gating.approved = true
 	defer func() { f.gating.approved = false }()
 	return m.op.run(f, m)
 }
@@ -131,7 +133,8 @@ func (f *fleet) checkApproval(before map[string][]string, rolloutID string) erro
 		return nil
 	}
 	maps.Copy(changed, f.gating.counted)
-	if f.gating.counted = changed; len(changed) > *limit {
+	f.gating.counted = changed
+	if len(changed) > *limit {
 		return fmt.Errorf("%v are changed without approval, but the gate allows %d", slices.Sorted(maps.Keys(changed)), *limit)
 	}
 	return nil
@@ -139,7 +142,9 @@ func (f *fleet) checkApproval(before map[string][]string, rolloutID string) erro
 
 // checkBeginnings checks the hosts that have begun since the last call.
 func (f *fleet) checkBeginnings() error {
-	view, g, was := f.DB.Local(), f.gates(), f.gating.busy
+	view := f.DB.Local()
+	g := f.gates()
+	was := f.gating.busy
 	f.gating.busy = map[string]bool{}
 	for _, host := range f.Names {
 		if slices.ContainsFunc(state.List[model.Change](view, model.OpenChangesOf(f.IDs[host])), func(c *model.Change) bool { return !c.Held }) {
@@ -147,7 +152,8 @@ func (f *fleet) checkBeginnings() error {
 		}
 	}
 	if f.gating.epoch != view.Epoch() {
-		f.gating.epoch, f.gating.counted = view.Epoch(), nil
+		f.gating.epoch = view.Epoch()
+		f.gating.counted = nil
 		return nil
 	}
 	for host := range f.gating.busy {

@@ -75,7 +75,8 @@ func TestCommandDoesNotExpireWhileItWaitsForTheWindow(t *testing.T) {
 	s.Expect(id, model.RolloutRunning, model.RolloutCounts{Pending: 1})
 	before := executions()
 	s.Advance(20 * time.Minute)
-	if s.Lead(); before != 0 || executions() != 1 {
+	s.Lead()
+	if before != 0 || executions() != 1 {
 		t.Errorf("there are %d executions before the window, and %d in it", before, executions())
 	}
 }
@@ -100,7 +101,8 @@ func TestTurnFailsIfItReachesAGateThatTheRequestDidNot(t *testing.T) {
 			return err
 		}
 		v, err := gate.Examine(tx, gate.Request{OrgID: s.Org})
-		if id = ro.ID; v.Holds() {
+		id = ro.ID
+		if v.Holds() {
 			t.Errorf("the request is held: %v", v.Reasons)
 		}
 		return err

@@ -18,7 +18,10 @@ func (w World) release(tx *state.Tx, ro *model.RolloutRow, decided *model.Rollou
 		return nil
 	}
 	if decided.State == model.RolloutFailed && decided.Check == model.CheckFailed { // its work is done
-		decided.State, decided.Wave, decided.Reason, decided.Ended = model.RolloutRunning, ro.Wave, "", time.Time{}
+		decided.State = model.RolloutRunning
+		decided.Wave = ro.Wave
+		decided.Reason = ""
+		decided.Ended = time.Time{}
 		return agents.EndRolloutHost(tx, decided, model.RolloutSucceeded, "")
 	}
 	if stops, err := w.stopsForPlan(tx, ro, decided); stops || err != nil {
@@ -27,7 +30,8 @@ func (w World) release(tx *state.Tx, ro *model.RolloutRow, decided *model.Rollou
 	if decided.Turn != nil {
 		return w.beginTurn(tx, ro, decided)
 	}
-	if decided.Check = ""; actionOf(ro).executes() {
+	decided.Check = ""
+	if actionOf(ro).executes() {
 		return w.execute(tx, ro, decided)
 	}
 	if err := orchestrate.CatchUp(tx, decided.HostID); err != nil { // a later write may take the turn over
@@ -56,14 +60,20 @@ func (w World) release(tx *state.Tx, ro *model.RolloutRow, decided *model.Rollou
 		return agents.EndRolloutHost(tx, row, model.RolloutCanceled, "it has moved to another environment since it was selected")
 	}
 	if !sameLimits(ro, &planned) && !actionOf(ro).driver { // its changes wait for a wave within the new limits
-		ro.WaveSize, row.State, row.Follows = 0, model.RolloutPending, true
+		ro.WaveSize = 0
+		row.State = model.RolloutPending
+		row.Follows = true
 		return enlistCaused(tx, ro, row)
 	}
 	if isSkip(err) && len(held) == 0 {
 		return agents.EndRolloutHost(tx, row, model.RolloutSkipped, err.Error())
 	}
-	row.State, row.Wave, row.Reason, row.Changes = model.RolloutRunning, ro.Wave, "", nil
-	row.Started, row.Ended = tx.Now(), time.Time{}
+	row.State = model.RolloutRunning
+	row.Wave = ro.Wave
+	row.Reason = ""
+	row.Changes = nil
+	row.Started = tx.Now()
+	row.Ended = time.Time{}
 	if err != nil && !isSkip(err) {
 		return fail(tx, ro, row, err)
 	}
@@ -91,7 +101,9 @@ func sameLimits(a, b *model.RolloutRow) bool {
 func begin(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow, held []*model.Change) error {
 	for _, queued := range held {
 		c := *queued
-		c.Rollout, c.Held, c.Cause = ro.Key(), false, ro.Cause
+		c.Rollout = ro.Key()
+		c.Held = false
+		c.Cause = ro.Cause
 		if err := state.Put(tx, &c); err != nil {
 			return err
 		}

@@ -16,7 +16,8 @@ func TestShareCountsOnlyHostsWithWork(t *testing.T) {
 	s := rulestest.NewSite(t, 3)
 	for i := range 9 {
 		name := fmt.Sprint("other", i)
-		s.Names, s.IDs[name] = append(s.Names, name), s.Enroll(name, name)
+		s.IDs[name] = s.Enroll(name, name)
+		s.Names = append(s.Names, name)
 	}
 	s.Expect(s.Act(waves{Batch: "34%"}, `"action": "handler", "application": "web", "handler": "reload"`), "succeeded", counts{Succeeded: 3, Skipped: 9})
 	s.Expect(s.Act(waves{Batch: "34%"}, `"action": "set", "key": "port", "value": "81"`), "succeeded", counts{Succeeded: 12})
@@ -32,7 +33,8 @@ func TestLinkedHostsAreHostsOfTheRollout(t *testing.T) {
 		s.Settle()
 		s.TakeWaves()
 		all := s.Names
-		s.Names, s.Failing = all[:1], []string{"h02"}
+		s.Names = all[:1]
+		s.Failing = []string{"h02"}
 		id := s.Act(waves{Batch: "1"}, `"action": "set", "key": "address", "value": "81"`)
 		s.Names = all
 		s.Expect(id, "stopped", counts{Succeeded: 2, Failed: 1, Pending: hosts - 3})

@@ -133,12 +133,14 @@ func valuesOf(files map[string]string) []string {
 
 // do makes a move, and checks the promises that hold at all times.
 func (f *fleet) do(m move) error {
-	before, decided := f.DB.Local(), f.decided
+	before := f.DB.Local()
+	decided := f.decided
 	f.gating.current = m
 	if err := m.op.run(f, m); err != nil {
 		return err
 	}
-	if f.writes = nil; f.decided == decided {
+	f.writes = nil
+	if f.decided == decided {
 		f.decided = before
 	}
 	return f.check()
@@ -171,7 +173,8 @@ func (f *fleet) try(what string, write rulestest.Write) (accepted bool, err erro
 
 // request makes a write that may begin a rollout, and adds its promises to the model. value is what it writes, or "".
 func (f *fleet) request(what, value string, w waves, write func(*state.Tx) (id string, err error)) error {
-	id, what := "", fmt.Sprintf("R%d: %s %s", len(f.rollouts)+1, what, model.ToJSON(w))
+	id := ""
+	what = fmt.Sprintf("R%d: %s %s", len(f.rollouts)+1, what, model.ToJSON(w))
 	before := map[string][]string{}
 	for _, host := range f.Names {
 		before[host] = valuesOf(f.description(host))
@@ -226,7 +229,8 @@ func (f *fleet) checkDescriptions(host string) error {
 
 // noteTurns records for which changes of a host the turn has come, and which miss it.
 func (f *fleet) noteTurns(host string) {
-	view, waits := f.DB.Local(), f.offline[host]
+	view := f.DB.Local()
+	waits := f.offline[host]
 	for _, c := range agents.ByNumber(state.List[model.Change](view, model.OpenChangesOf(f.IDs[host]))) {
 		waits = waits || c.Order == "" && agents.Withheld(view, c) != ""
 		if _, known := f.due[c.ID]; !known && !waits {
@@ -238,7 +242,8 @@ func (f *fleet) noteTurns(host string) {
 
 // send gives the agent of a host its next order, if one is due.
 func (f *fleet) send(host string) error {
-	m, view := f.machines[host], f.DB.Local()
+	m := f.machines[host]
+	view := f.DB.Local()
 	a, _ := state.Get[model.Agent](view, host)
 	if m.order != nil || f.offline[host] || !agents.MaySend(view, a) {
 		return nil
@@ -322,22 +327,28 @@ func (f *fleet) reply(host string) {
 	}
 	last := &held.Steps[len(held.Steps)-1]
 	if strings.Contains(fmt.Sprint(m.files), "broken") {
-		last.OK, last.Error = false, "nginx does not start"
+		last.OK = false
+		last.Error = "nginx does not start"
 	}
 	f.logf("%s has finished (ok: %t)", host, last.OK)
-	held.Done, m.order, m.brings = true, nil, nil
+	held.Done = true
+	m.order = nil
+	m.brings = nil
 	f.Reply(host, held.ID, held.Steps...)
 }
 
 // reportSync tells the restored cluster what the agent of a host has done.
 func (f *fleet) reportSync(host string) {
-	m, view := f.machines[host], f.DB.Local()
+	m := f.machines[host]
+	view := f.DB.Local()
 	a, _ := state.Get[model.Agent](view, host)
 	s := agents.SyncState{Epoch: view.Epoch(), Above: agents.KnownUpTo(view, a), Journal: "J", Complete: true}
-	s.Highest, m.brings = s.Above, nil
+	s.Highest = s.Above
+	m.brings = nil
 	for _, held := range m.journal {
 		if held.Sequence > s.Above {
-			s.Orders, s.Highest = append(s.Orders, held), held.Sequence
+			s.Orders = append(s.Orders, held)
+			s.Highest = held.Sequence
 		}
 	}
 	for more := true; more; {
@@ -378,7 +389,8 @@ func (f *fleet) finish() error {
 		if err := f.check(); err != nil {
 			return err
 		}
-		if open = rollout.ListOpen(f.DB.Local()); len(open) == 0 {
+		open = rollout.ListOpen(f.DB.Local())
+		if len(open) == 0 {
 			return cmp.Or(f.checkNothingWaits(), f.checkRunsComplete())
 		}
 		i := slices.IndexFunc(open, func(ro *model.RolloutRow) bool { return f.Try(f.Control(ro.ID, rollout.VerbResume)) == nil })

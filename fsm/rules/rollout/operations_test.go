@@ -79,7 +79,8 @@ func (f *fleet) setInEnvironment(m move) error {
 }
 
 func (f *fleet) setOnHost(m move) error {
-	host, value := f.Names[m.host], m.value(m.key)
+	host := f.Names[m.host]
+	value := m.value(m.key)
 	m.waves = waves{}
 	f.writes = []slot{{host, m.key}}
 	return f.edit(m, "set "+m.key+"="+value+" on "+host, value, f.PutSetting(f.Owner(model.LevelHost, f.IDs[host]), m.key, strconv.Quote(value)))
@@ -97,7 +98,8 @@ func (f *fleet) link(m move) error {
 }
 
 func (f *fleet) editTemplate(m move) error {
-	file, value := map[string]string{"a": "one", "b": "two"}[m.key], m.value("t")
+	file := map[string]string{"a": "one", "b": "two"}[m.key]
+	value := m.value("t")
 	return f.edit(m, "edit file "+file+": "+value, value, func(tx *state.Tx) error {
 		return orchestrate.PutFileContent(tx, f.Org, f.AppID, file, []byte(value+" "+templates()[file]))
 	})
@@ -188,7 +190,8 @@ func (f *fleet) runDuties() error {
 		if err := errors.Join(planErr, err, f.checkBeginnings()); err != nil {
 			return err
 		}
-		if f.decided = f.DB.Local(); idle < time.Minute {
+		f.decided = f.DB.Local()
+		if idle < time.Minute {
 			f.Advance(idle)
 		} else if !more {
 			return nil
@@ -266,12 +269,15 @@ func (f *fleet) toggleWindow(m move) error {
 func (f *fleet) saveOrRestore(move) error {
 	if f.snapshot == nil {
 		f.logf("take a snapshot")
-		f.snapshot, f.saved = f.DB.Save(f.T), f.promises.clone()
+		f.snapshot = f.DB.Save(f.T)
+		f.saved = f.promises.clone()
 		return nil
 	}
 	f.logf("restore the snapshot")
 	f.DB.Restore(f.T, f.snapshot)
-	f.snapshot, f.promises, f.decided = nil, f.saved, f.DB.Local()
+	f.snapshot = nil
+	f.promises = f.saved
+	f.decided = f.DB.Local()
 	for _, id := range f.rollouts {
 		f.paused[id] = true
 	}

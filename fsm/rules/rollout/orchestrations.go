@@ -42,7 +42,8 @@ func (w World) StartRun(tx *state.Tx, req RunRequest) (ro *model.RolloutRow, fou
 	waves := ro.Waves
 	waves.Author = req.Author
 	if found, err = w.start(tx, ro, hosts, waves); err == nil && tx.IsDryRun() {
-		trial, tried := state.DryRun(tx.Before(), tx.Actor()), *ro
+		trial := state.DryRun(tx.Before(), tx.Actor())
+		tried := *ro
 		shown := 0 // operations whose scripts an earlier host has
 		for _, h := range hosts[:min(len(hosts), maxTried)] {
 			operations, _ := w.tryOperations(trial, &tried, h.ID) // found has the error
@@ -62,7 +63,8 @@ func (w World) StartRun(tx *state.Tx, req RunRequest) (ro *model.RolloutRow, fou
 
 // planRun makes ro the rollout of a run, and returns its hosts. Errors: Invalid, Forbidden.
 func (w World) planRun(r state.Reader, ro *model.RolloutRow, req RunRequest) (_ []*model.HostRow, err error) {
-	o, hosts := req.Orchestration, req.Hosts
+	o := req.Orchestration
+	hosts := req.Hosts
 	if hosts == nil {
 		if hosts, err = w.HostsOf(r, o, req.Author); err != nil {
 			return nil, err
@@ -75,7 +77,8 @@ func (w World) planRun(r state.Reader, ro *model.RolloutRow, req RunRequest) (_ 
 	case len(hosts) == 0:
 		return nil, model.Errorf(model.Invalid, "orchestration %q has no hosts: give it a query that matches some, or host groups with hosts", o.Name)
 	}
-	ro.Title, ro.Action = "Orchestration "+o.Name, &model.HostAction{Action: actionOrchestration}
+	ro.Title = "Orchestration " + o.Name
+	ro.Action = &model.HostAction{Action: actionOrchestration}
 	ro.Orchestration = &model.OrchestrationRun{
 		ID: o.ID, Name: o.Name, Version: o.Version, Author: req.Author, After: req.after, Triggered: req.triggered, Pipeline: req.pipeline,
 	}
@@ -102,7 +105,8 @@ func (w World) HostsOf(r state.Reader, o *model.OrchestrationRow, actor model.Jo
 
 // groupedHosts returns the hosts of groups in their order, each once. The result is not nil.
 func groupedHosts(r state.Reader, groups []string) []*model.HostRow {
-	hosts, seen := []*model.HostRow{}, map[string]bool{}
+	hosts := []*model.HostRow{}
+	seen := map[string]bool{}
 	for _, id := range groups {
 		g, ok := state.Get[model.HostgroupRow](r, id)
 		if !ok {
@@ -110,7 +114,8 @@ func groupedHosts(r state.Reader, groups []string) []*model.HostRow {
 		}
 		for _, hostID := range g.Hosts {
 			if h, err := lookup.ByID[model.HostRow](r, g.OrgID, hostID); err == nil && !seen[hostID] {
-				hosts, seen[hostID] = append(hosts, h), true
+				hosts = append(hosts, h)
+				seen[hostID] = true
 			}
 		}
 	}
@@ -173,9 +178,12 @@ func operationTitle(r state.Reader, op model.OperationRow) string {
 
 // checkHosts checks the rights of a run's author at its hosts, and that they have the values for its commands. Errors: Forbidden, Invalid.
 func (w World) checkHosts(r state.Reader, ro *model.RolloutRow, hosts []*model.HostRow) error {
-	run, right, what := ro.Orchestration, model.RightOperate, "change"
+	run := ro.Orchestration
+	right := model.RightOperate
+	what := "change"
 	if executesOnItsHosts(ro) {
-		right, what = model.RightExecute, "run commands on"
+		right = model.RightExecute
+		what = "run commands on"
 	}
 	refused := slices.DeleteFunc(slices.Clone(hosts), func(h *model.HostRow) bool { return w.may(r, run.Author, h, right) })
 	if len(refused) > 0 {
@@ -211,7 +219,8 @@ const (
 
 // runVerbs returns what can be done with a run now.
 func (s status) runVerbs(r state.Reader) []string {
-	now, all := s.state(), s.verbs(r)
+	now := s.state()
+	all := s.verbs(r)
 	verbs := slices.DeleteFunc(slices.Clone(all), func(verb string) bool {
 		return verb == VerbRetry || verb == VerbResume && now == model.RolloutStopped
 	})
@@ -267,13 +276,19 @@ func ControlRun(tx *state.Tx, old *model.RolloutRow, verb string) (*model.Rollou
 		if row.State == model.RolloutFailed {
 			why = "it has failed"
 		}
-		row.State, row.Reason, row.Changes, row.Ended = model.RolloutSkipped, "left out by "+tx.Actor()+", since "+why, nil, tx.Now()
+		row.State = model.RolloutSkipped
+		row.Reason = "left out by " + tx.Actor() + ", since " + why
+		row.Changes = nil
+		row.Ended = tx.Now()
 		if err := state.Put(tx, row); err != nil {
 			return nil, err
 		}
 	}
 	ro := *old
-	ro.Active, ro.Epoch, ro.Halt, ro.Reason = true, tx.Epoch(), "", ""
+	ro.Active = true
+	ro.Epoch = tx.Epoch()
+	ro.Halt = ""
+	ro.Reason = ""
 	return &ro, cmp.Or(s.declareRest(tx), state.Put(tx, &ro))
 }
 

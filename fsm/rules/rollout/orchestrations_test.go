@@ -79,7 +79,8 @@ func (p *procedures) run(o *model.OrchestrationRow) (id string) {
 func (p *procedures) round() bool {
 	p.T.Helper()
 	p.Lead()
-	before, view := len(p.done), p.DB.Local()
+	before := len(p.done)
+	view := p.DB.Local()
 	for _, name := range p.Names {
 		if a, ok := state.Get[model.Agent](view, name); ok && agents.MaySend(view, a) {
 			p.done = append(p.done, name+": "+strings.TrimSuffix(agents.FirstOpen(view, a.HostID).Description, " of application web"))
@@ -92,8 +93,10 @@ func (p *procedures) round() bool {
 		}
 		payload, err := state.DecodedContent[model.CommandPayload](view, p.Org, e.PayloadDigest)
 		p.Must(err)
-		line, outcome := e.AgentID+": "+strings.Join(payload.Argv, " "), agents.ExecutionOutcome{AgentID: e.AgentID, ID: e.ID, Output: "by " + e.AgentID}
-		if p.done = append(p.done, line); slices.Contains(p.failing, line) {
+		line := e.AgentID + ": " + strings.Join(payload.Argv, " ")
+		outcome := agents.ExecutionOutcome{AgentID: e.AgentID, ID: e.ID, Output: "by " + e.AgentID}
+		p.done = append(p.done, line)
+		if slices.Contains(p.failing, line) {
 			outcome.Failure = "exit status 1"
 		}
 		expectGrant(p.Site, e.AgentID, e, "token", true)
@@ -171,7 +174,8 @@ func TestBatchOfAnOrchestrationWaitsForItsSlowestHostAndItsSoak(t *testing.T) {
 func TestRestartContinuesAtTheFailedOperationAndSkipLeavesTheHostOut(t *testing.T) {
 	t.Parallel()
 	p := newProcedures(t)
-	p.failing, p.Failing = []string{"h01: healthy"}, []string{"h03"}
+	p.failing = []string{"h01: healthy"}
+	p.Failing = []string{"h03"}
 	id := p.run(p.define("roll", rolling))
 	p.expectDone(turnsOf("h03")[:2]...)
 	p.expectStatus(id, model.RunError, `operation 2 of 4: Run handler reload of web: nginx does not start`, `"actions":["cancel","restart","skip"]`)
@@ -352,7 +356,8 @@ func TestChangedSettingStartsItsOrchestrationOnceAfterItsChanges(t *testing.T) {
 	p.Do(p.triggering(p.SetPort("81"), &runs))
 	for p.round() {
 	}
-	if p.expectStatus(runs[0].ID, model.RunRunning, "of the setting that triggers it"); len(runs) != 1 || slices.Contains(p.done, "h03: warm") {
+	p.expectStatus(runs[0].ID, model.RunRunning, "of the setting that triggers it")
+	if len(runs) != 1 || slices.Contains(p.done, "h03: warm") {
 		t.Fatalf("%d runs, and the hosts have run %q", len(runs), p.done)
 	}
 	p.SetOnline("h00", true)
@@ -361,7 +366,8 @@ func TestChangedSettingStartsItsOrchestrationOnceAfterItsChanges(t *testing.T) {
 	p.expectDone("h03: warm", "h01: warm", "h02: warm")
 
 	for _, write := range []rulestest.Write{p.SetPort("81"), p.PutSetting(p.Owner(model.LevelHost, p.IDs["h00"]), "port", `"82"`), p.PutSetting(lookup.OwnerOfOrganizationID(p.Org), "other", "1")} {
-		if p.Do(p.triggering(write, &runs)); len(runs) > 0 {
+		p.Do(p.triggering(write, &runs))
+		if len(runs) > 0 {
 			t.Errorf("a write has started %s", model.ToJSON(runs))
 		}
 	}

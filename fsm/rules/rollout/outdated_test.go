@@ -95,7 +95,8 @@ func TestWriteThatTakesAnEditAlongKeepsTheWavesOfItsEnvironment(t *testing.T) {
 			return state.Put(tx, env)
 		})
 		s.Begin(waves{}, s.SetPort("BAD"))
-		if between := s.Begin(waves{}, setSize(s, "2")); canceled {
+		between := s.Begin(waves{}, setSize(s, "2"))
+		if canceled {
 			control(s, between, rollout.VerbCancel)
 			s.Settle()
 			s.TakeWaves()
@@ -164,7 +165,8 @@ func TestRestorePausesOpenRollouts(t *testing.T) {
 	}
 	ended := s.Begin(waves{}, s.SetPort("81"))
 	s.Settle()
-	plain, inWaves := s.Begin(waves{}, setOwnPort(s, "h01", "BAD")), s.Begin(waves{Batch: "1"}, s.SetTemplate("bad"))
+	plain := s.Begin(waves{}, setOwnPort(s, "h01", "BAD"))
+	inWaves := s.Begin(waves{Batch: "1"}, s.SetTemplate("bad"))
 	s.DB.Restore(t, s.DB.Save(t))
 	for _, name := range s.Names {
 		s.Do(func(tx *state.Tx) error {

@@ -19,7 +19,8 @@ const keptOutputAge = 7 * 24 * time.Hour
 // withOutput returns a rollout with the hosts whose output the caller may see. Error: Forbidden if there is none.
 func (v Viewer) withOutput(ro *model.RolloutRow) (status, error) {
 	s := v.load(ro)
-	if s.rows = v.permitted(s, v.MayExecute); len(s.rows) == 0 {
+	s.rows = v.permitted(s, v.MayExecute)
+	if len(s.rows) == 0 {
 		return s, model.Errorf(model.Forbidden, "output may contain secrets, and you may not see those of any host of the rollout: ask a member of the group users")
 	}
 	return s, nil
@@ -51,7 +52,8 @@ func (v Viewer) Output(ro *model.RolloutRow, hostID string, after uint64) (model
 	if s.action.executes() {
 		out.Command = s.Action.Line()
 	}
-	executions, places := map[string][]*model.ExecutionRow{}, map[string]int{}
+	executions := map[string][]*model.ExecutionRow{}
+	places := map[string]int{}
 	for _, e := range state.List[model.ExecutionRow](v.State, model.ObjectsOf(ro.Key())) {
 		if e.On == "" || v.mayAt(v.MayExecute, e.On) {
 			executions[e.HostID] = append(executions[e.HostID], e)
@@ -66,7 +68,8 @@ func (v Viewer) Output(ro *model.RolloutRow, hostID string, after uint64) (model
 			g.ID = state.Digest(model.ToJSON(g))[:12]
 			if _, known := places[g.ID]; !known {
 				text, _ := state.Content(v.State, ro.OrgID, g.Output)
-				g.Output, places[g.ID] = string(text), len(out.Groups)
+				g.Output = string(text)
+				places[g.ID] = len(out.Groups)
 				out.Groups = append(out.Groups, g)
 			}
 			group := &out.Groups[places[g.ID]]
@@ -92,7 +95,8 @@ func (v Viewer) results(s status, row *model.RolloutHostRow, executions []*model
 	for _, e := range executions {
 		g := model.OutputGroup{Step: e.Name, State: agents.ExecutionState(e), ExitStatus: e.ExitStatus, Reason: e.Failure, Output: e.Output}
 		if !e.Done {
-			g.Reason, g.Offline = agents.ExecutionWaits(v.State, e), e.BeginsTurn && e.Token == "" && agents.HostWaits(v.State, e.RunsOn()) != ""
+			g.Reason = agents.ExecutionWaits(v.State, e)
+			g.Offline = e.BeginsTurn && e.Token == "" && agents.HostWaits(v.State, e.RunsOn()) != ""
 		} else if e.Output == "" && e.OutputSize > 0 {
 			g.Reason = cmp.Or(g.Reason, "exit status 0") + "; the output was deleted after 7 days"
 		}

@@ -47,7 +47,8 @@ func (u PipelineRunner) Step(ctx context.Context, ws *state.WatchSet) (idle time
 	if err != nil {
 		return afterError, err
 	}
-	view, idle = view.Watched(ws), maxIdle
+	view = view.Watched(ws)
+	idle = maxIdle
 	served := map[string]bool{}
 	for _, run := range slices.Backward(newestRunsFirst(state.List[model.PipelineRunRow](view, model.ActiveRollouts))) {
 		if served[run.OrgID] || !lookup.OrganizationThere(view, run.OrgID) || lookup.Suspended(view, run.OrgID) || !stepIsDue(view, run) {
@@ -57,11 +58,13 @@ func (u PipelineRunner) Step(ctx context.Context, ws *state.WatchSet) (idle time
 		failed := u.slow.Do(run.OrgID, func() error { return u.advance(ctx, view, run.Key()) })
 		switch {
 		case errors.Is(failed, limits.ErrPending):
-			idle, served[run.OrgID] = min(idle, pollCalls), true
+			idle = min(idle, pollCalls)
+			served[run.OrgID] = true
 		case failed != nil:
 			err = errors.Join(err, fmt.Errorf("run %s: %w", run.Key(), failed))
 		default:
-			idle, served[run.OrgID] = 0, true
+			idle = 0
+			served[run.OrgID] = true
 		}
 	}
 	return idle, err
@@ -117,19 +120,22 @@ func (u PipelineRunner) advance(ctx context.Context, view *state.View, key strin
 // beginOrchestration lets the rollout of the current step go.
 func beginOrchestration(tx *state.Tx, run *model.PipelineRunRow) error {
 	step := &run.Steps[run.At]
-	step.State, step.Started = model.RolloutRunning, tx.Now()
+	step.State = model.RolloutRunning
+	step.Started = tx.Now()
 	ro, ok := state.Edit[model.RolloutRow](tx, model.RolloutKey(run.OrgID, step.Rollout))
 	if !ok {
 		return nil
 	}
-	ro.Orchestration.Pipeline, ro.Epoch = "", run.Epoch
+	ro.Orchestration.Pipeline = ""
+	ro.Epoch = run.Epoch
 	return state.Put(tx, ro)
 }
 
 // beginCall marks the current step as running, and returns its webhook. It returns nil if it has failed the step instead.
 func (w World) beginCall(tx *state.Tx, run *model.PipelineRunRow) (*model.WebhookRow, error) {
 	step := &run.Steps[run.At]
-	step.State, step.Started = model.RolloutRunning, tx.Now()
+	step.State = model.RolloutRunning
+	step.Started = tx.Now()
 	hook, err := w.webhookOf(tx, run, step.WebhookID)
 	if err != nil {
 		return nil, failStep(tx, run, "not called: "+err.Error())
@@ -158,7 +164,9 @@ func endCall(tx *state.Tx, key string, hook *model.WebhookRow, call string, reco
 
 func failStep(tx *state.Tx, run *model.PipelineRunRow, why string) error {
 	step := &run.Steps[run.At]
-	step.State, step.Ended, step.Error = model.RolloutFailed, tx.Now(), model.PlainText(why)
+	step.State = model.RolloutFailed
+	step.Ended = tx.Now()
+	step.Error = model.PlainText(why)
 	return notify.Organization(tx, model.NoticeError, run.OrgID, "pipeline "+run.Name, "run "+run.ID+" has stopped at step "+step.Name+": "+step.Error)
 }
 

@@ -70,7 +70,8 @@ func (w World) MayRun(r state.Reader, o *model.OrchestrationRow, p *model.Pipeli
 
 // stepRequest returns the request for the orchestration of a step.
 func stepRequest(r state.Reader, orgID string, step model.StepRow, author model.JobActor) (req RunRequest, err error) {
-	if req.Author = author; len(step.Hostgroups) > 0 {
+	req.Author = author
+	if len(step.Hostgroups) > 0 {
 		req.Hosts = groupedHosts(r, step.Hostgroups)
 	}
 	req.Orchestration, err = lookup.ByID[model.OrchestrationRow](r, orgID, step.OrchestrationID)
@@ -101,7 +102,8 @@ func (w World) addStep(tx *state.Tx, run *model.PipelineRunRow, stage string, st
 		if err != nil {
 			return found, err
 		}
-		added.Webhook, added.WebhookID = hook.Name, hook.ID
+		added.Webhook = hook.Name
+		added.WebhookID = hook.ID
 		run.Steps = append(run.Steps, added)
 		return model.Plan{Operations: []model.PlanOperations{{Webhook: hook.Name}}}, nil
 	}
@@ -114,7 +116,8 @@ func (w World) addStep(tx *state.Tx, run *model.PipelineRunRow, stage string, st
 	if err != nil {
 		return found, err
 	}
-	added.Orchestration, added.Rollout = req.Orchestration.Name, ro.ID
+	added.Orchestration = req.Orchestration.Name
+	added.Rollout = ro.ID
 	run.Steps = append(run.Steps, added)
 	return found, nil
 }
@@ -143,7 +146,8 @@ func addToPlan(all *model.Plan, one model.Plan, step string) {
 			groups[i].Reason = step + ": " + groups[i].Reason
 		}
 	}
-	all.Skipped, all.Refused = append(all.Skipped, one.Skipped...), append(all.Refused, one.Refused...)
+	all.Skipped = append(all.Skipped, one.Skipped...)
+	all.Refused = append(all.Refused, one.Refused...)
 	all.Selected = append(all.Selected, one.Selected...)
 	slices.Sort(all.Selected)
 	all.Selected = slices.Compact(all.Selected)
@@ -225,7 +229,8 @@ func ControlPipeline(tx *state.Tx, old *model.PipelineRunRow, verb string) (*mod
 		return nil, errVerb(verb, old.ID, pipelineState(view, old), verbs)
 	}
 	run, _ := state.Edit[model.PipelineRunRow](tx, old.Key())
-	run.Epoch, run.Paused = tx.Epoch(), verb == VerbPause
+	run.Epoch = tx.Epoch()
+	run.Paused = verb == VerbPause
 	step := &run.Steps[run.At]
 	s, orchestrates := rolloutOf(view, run, *step)
 	var err error
@@ -242,7 +247,9 @@ func ControlPipeline(tx *state.Tx, old *model.PipelineRunRow, verb string) (*mod
 	case verb == VerbSkip:
 		endStep(tx, run, model.RolloutSkipped)
 	default:
-		step.State, step.Error, step.Ended = model.RolloutPending, "", time.Time{}
+		step.State = model.RolloutPending
+		step.Error = ""
+		step.Ended = time.Time{}
 	}
 	for _, rest := range old.Steps[old.At:] {
 		if s, ok := rolloutOf(view, old, rest); ok && verb != VerbPause && verb != VerbCancel {
@@ -256,7 +263,8 @@ func ControlPipeline(tx *state.Tx, old *model.PipelineRunRow, verb string) (*mod
 }
 
 func cancelSteps(tx *state.Tx, run *model.PipelineRunRow) error {
-	run.Outcome, run.Ended = model.RolloutCanceled, tx.Now()
+	run.Outcome = model.RolloutCanceled
+	run.Ended = tx.Now()
 	for i := run.At; i < len(run.Steps); i++ {
 		step := &run.Steps[i]
 		if step.State == model.RolloutPending {
@@ -273,15 +281,18 @@ func cancelSteps(tx *state.Tx, run *model.PipelineRunRow) error {
 
 // endStep gives the turn to the next step, or ends the run after the last.
 func endStep(tx *state.Tx, run *model.PipelineRunRow, result model.RolloutState) {
-	run.Steps[run.At].State, run.Steps[run.At].Ended = result, tx.Now()
+	run.Steps[run.At].State = result
+	run.Steps[run.At].Ended = tx.Now()
 	switch {
 	case run.Outcome != "":
 	case run.At+1 < len(run.Steps):
 		run.At++
 	case !slices.ContainsFunc(run.Steps, func(step model.RunStep) bool { return step.State != model.RolloutSkipped }):
-		run.Outcome, run.Ended = model.RolloutCanceled, tx.Now()
+		run.Outcome = model.RolloutCanceled
+		run.Ended = tx.Now()
 	default:
-		run.Outcome, run.Ended = model.RolloutSucceeded, tx.Now()
+		run.Outcome = model.RolloutSucceeded
+		run.Ended = tx.Now()
 	}
 }
 
@@ -334,11 +345,14 @@ func (v Viewer) PipelineContext(run *model.PipelineRunRow) model.PipelineContext
 			doc.Stages = append(doc.Stages, model.StageContext{Position: len(doc.Stages), Name: step.Stage, Progress: one.Progress})
 		}
 		stage := &doc.Stages[len(doc.Stages)-1]
-		if one.Position = len(stage.Steps); stage.Status == model.RunStopped { // its earlier steps are done, so this one decides
+		one.Position = len(stage.Steps)
+		if stage.Status == model.RunStopped { // its earlier steps are done, so this one decides
 			started := stage.Started
 			stage.Progress = one.Progress
-			if stage.Started = started; one.State == model.RolloutPending {
-				stage.State, stage.Status = model.RolloutRunning, model.RunRunning
+			stage.Started = started
+			if one.State == model.RolloutPending {
+				stage.State = model.RolloutRunning
+				stage.Status = model.RunRunning
 			}
 		}
 		stage.Steps = append(stage.Steps, one)
@@ -354,7 +368,8 @@ func (v Viewer) stepContext(run *model.PipelineRunRow, step model.RunStep) model
 		Name: step.Name, Webhook: step.Webhook, Orchestration: step.Orchestration, OrchestrationContext: step.Rollout,
 		Progress: progress(stepState(v.State, run, step), step.Started, step.Ended),
 	}
-	if doc.Error = step.Error; step.State == model.RolloutRunning && step.Rollout != "" && doc.Status == model.RunError {
+	doc.Error = step.Error
+	if step.State == model.RolloutRunning && step.Rollout != "" && doc.Status == model.RunError {
 		doc.Error = "the state of its rollout is " + string(doc.State) + ": see muster rollout show " + step.Rollout
 	}
 	return doc

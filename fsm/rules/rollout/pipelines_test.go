@@ -52,7 +52,8 @@ func (r *release) start(tx *state.Tx) error {
 // leader returns the duty with a fake webhook.
 func (r *release) leader() rollout.PipelineRunner {
 	return rollout.PipelineRunner{Store: r.DB, World: r.Runner().World, Call: func(_ context.Context, w *model.Webhook, _ string) (record model.DeliveryRecord) {
-		if r.done = append(r.done, w.Name); slices.Contains(r.failing, w.Name) {
+		r.done = append(r.done, w.Name)
+		if slices.Contains(r.failing, w.Name) {
 			record.Error = "status 500"
 		}
 		return record
@@ -64,7 +65,8 @@ func (r *release) advance() (worked bool) {
 	r.T.Helper()
 	for {
 		idle, err := r.leader().Step(r.T.Context(), state.NewWatchSet())
-		if r.Must(err); idle > 0 {
+		r.Must(err)
+		if idle > 0 {
 			return worked
 		}
 		worked = true
@@ -114,7 +116,8 @@ func TestPipelineWithFakeWebhookRunsItsStepsByOrder(t *testing.T) {
 
 	r.Advance(91 * 24 * time.Hour)
 	_, _, err := new(rollout.Cleaner).DeleteOld(t.Context(), r.DB)
-	if r.Must(err); len(r.Viewer().PipelineContexts(r.pipeline.ID)) > 0 {
+	r.Must(err)
+	if len(r.Viewer().PipelineContexts(r.pipeline.ID)) > 0 {
 		t.Error("an old run is kept")
 	}
 }
@@ -205,7 +208,8 @@ type deposedStore struct {
 }
 
 func (s *deposedStore) Update(ctx context.Context, fn func(*state.Tx) error) error {
-	if s.writes++; s.writes == 1 {
+	s.writes++
+	if s.writes == 1 {
 		if err := s.Store.Update(ctx, fn); err != nil || s.acknowledged == 1 {
 			return err
 		}

@@ -130,7 +130,8 @@ func shrink(moves []move, fails func([]move) bool) []move {
 		for i := range moves {
 			for _, simplify := range simplifications {
 				simpler := slices.Clone(moves)
-				if simplify(&simpler[i]); simpler[i] != moves[i] && fails(simpler) {
+				simplify(&simpler[i])
+				if simpler[i] != moves[i] && fails(simpler) {
 					moves = simpler
 				}
 			}

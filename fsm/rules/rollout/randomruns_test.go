@@ -21,10 +21,13 @@ import (
 // withRuns adds runs of orchestrations to a sequence, which otherwise stays as it is.
 func withRuns(seed uint64, moves []move) (all []move) {
 	random := rand.New(rand.NewPCG(seed, 2))
-	start, lead, work := &operation{run: (*fleet).startRun}, &operation{run: (*fleet).lead}, &operation{run: (*fleet).work}
+	start := &operation{run: (*fleet).startRun}
+	lead := &operation{run: (*fleet).lead}
+	work := &operation{run: (*fleet).work}
 	ops := []*operation{start, start, {run: (*fleet).restartRun}, lead, lead, lead, work, work, work}
 	for i, m := range moves {
-		if op := ops[random.IntN(len(ops))]; i == 0 {
+		op := ops[random.IntN(len(ops))]
+		if i == 0 {
 			all = append(all, move{op: start, waves: m.waves})
 		} else if random.IntN(2) == 0 {
 			all = append(all, move{op: op, waves: m.waves, rollout: m.rollout, broken: m.broken})
@@ -89,7 +92,9 @@ func (f *fleet) runCommands() error {
 		}
 		payload, err := state.DecodedContent[model.CommandPayload](view, f.Org, e.PayloadDigest)
 		f.Must(err)
-		ro, step, host := f.Rollout(strings.TrimPrefix(e.Rollout, f.Org+"/")), payload.Argv[0], payload.Argv[1]
+		ro := f.Rollout(strings.TrimPrefix(e.Rollout, f.Org+"/"))
+		step := payload.Argv[0]
+		host := payload.Argv[1]
 		f.logf("%s runs %q for %s", e.AgentID, payload.Argv, f.nameOf(ro.ID))
 		if err := f.checkCommand(ro, step, host); err != nil {
 			return err

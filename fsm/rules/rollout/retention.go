@@ -39,14 +39,16 @@ func (c *Cleaner) DeleteOld(ctx context.Context, store orchestrate.Store) (delet
 			return 0, 0, err
 		}
 	}
-	changed, due := view.DifferenceFrom(c.at), map[string]time.Time{}
+	changed := view.DifferenceFrom(c.at)
+	due := map[string]time.Time{}
 	for _, orgID := range state.Keys[model.OrganizationRow](view, model.AllOrganizations) {
 		at, has := c.due[orgID]
 		all := model.ObjectsOf(orgID)
 		if has && !view.Now().Before(at) || state.RangeChanged[model.RolloutRow](changed, all) || state.RangeChanged[model.PipelineRunRow](changed, all) {
 			var n int
 			n, at, err = deleteOldOf(ctx, store, view, orgID)
-			if deleted += n; err != nil {
+			deleted += n
+			if err != nil {
 				return deleted, 0, err
 			}
 		}
@@ -54,7 +56,8 @@ func (c *Cleaner) DeleteOld(ctx context.Context, store orchestrate.Store) (delet
 			due[orgID] = at
 		}
 	}
-	c.at, c.due = view.Position(), due
+	c.at = view.Position()
+	c.due = due
 	return deleted, cleanEvery, nil
 }
 
@@ -75,19 +78,25 @@ func deleteOldOf(ctx context.Context, store orchestrate.Store, view *state.View,
 			steps[step.Rollout] = true
 		}
 	}
-	rollouts, hosts, undos := 0, 0, 0 // newer ones
+	// newer ones
+	rollouts := 0
+	hosts := 0
+	undos := 0
 	for ro := range newest(view, orgID, "") {
 		if ro.Edit != nil && ro.Edit.Undo != "" && !ro.Active {
-			if undos++; undos <= keptUndos && view.Now().Sub(ro.Created) < keptUndoAge {
+			undos++
+			if undos <= keptUndos && view.Now().Sub(ro.Created) < keptUndoAge {
 				dueAt(ro.Created.Add(keptUndoAge))
 			} else if err := deleteUndo(ctx, store, ro.Key()); err != nil {
 				return deleted, due, err
 			}
 		}
 		kept := rollouts < keptRollouts && hosts < keptHosts && view.Now().Sub(ro.Created) < keptAge
-		if rollouts++; kept {
+		rollouts++
+		if kept {
 			hosts += len(state.Keys[model.RolloutHostRow](view, model.ObjectsOf(ro.Key())))
-			if dueAt(ro.Created.Add(keptAge)); planning(view, ro) { // it will have more hosts
+			dueAt(ro.Created.Add(keptAge))
+			if planning(view, ro) { // it will have more hosts
 				dueAt(view.Now())
 			}
 			continue

@@ -53,7 +53,8 @@ func (u Runner) Run(ctx context.Context) error {
 // repeatSteps calls step whenever it may have work, until ctx ends.
 func repeatSteps(ctx context.Context, step func(context.Context, *state.WatchSet) (time.Duration, error), report func(error)) {
 	for ctx.Err() == nil {
-		ws, began := state.NewWatchSet(), time.Now()
+		ws := state.NewWatchSet()
+		began := time.Now()
 		idle, err := step(ctx, ws)
 		if err != nil && ctx.Err() == nil {
 			report(err)
@@ -94,14 +95,17 @@ func (u Runner) Step(ctx context.Context, ws *state.WatchSet) (idle time.Duratio
 			return err
 		})
 		if errors.Is(failed, limits.ErrPending) {
-			idle, served[ro.OrgID] = 0, true
+			idle = 0
+			served[ro.OrgID] = true
 			continue
 		}
 		if failed != nil {
-			err, unknown = errors.Join(err, fmt.Errorf("rollout %s: %w", ro.Key(), failed)), append(unknown, ro)
+			err = errors.Join(err, fmt.Errorf("rollout %s: %w", ro.Key(), failed))
+			unknown = append(unknown, ro)
 			continue
 		}
-		idle, served[ro.OrgID] = min(idle, wait), wait == 0
+		idle = min(idle, wait)
+		served[ro.OrgID] = wait == 0
 	}
 	return idle, err
 }
@@ -175,7 +179,9 @@ func overLimit(err error) bool {
 
 // apply writes a step. It leaves out what has changed since the view on which it was decided, so no host gets its turn twice.
 func (s step) apply(tx *state.Tx, decided *state.View) error {
-	own, began := *s.rollout, time.Now() // the transaction may run again
+	// The transaction may run again.
+	own := *s.rollout
+	began := time.Now()
 	ro := &own
 	old, ok := unchanged[model.RolloutRow](tx, decided, ro.Key())
 	if !ok {

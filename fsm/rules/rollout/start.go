@@ -30,7 +30,8 @@ const (
 func (w World) Start(tx *state.Tx, orgID string, req model.ActionRequest, hosts []*model.HostRow, waves model.Waves) (*model.RolloutRow, model.Plan, error) {
 	ro := orchestrate.NewRollout(tx, orgID)
 	ro.Subjects = req.Subjects()
-	ro.Action, ro.Query = &req.HostAction, strings.ToValidUTF8(req.Q[:min(len(req.Q), maxQuery)], "")
+	ro.Action = &req.HostAction
+	ro.Query = strings.ToValidUTF8(req.Q[:min(len(req.Q), maxQuery)], "")
 	var err error
 	if ro.Title, err = describe(ro.Action); err != nil {
 		return nil, model.Plan{}, err
@@ -66,7 +67,8 @@ func (w World) start(tx *state.Tx, ro *model.RolloutRow, hosts []*model.HostRow,
 	if n := len(state.Keys[model.RolloutRow](tx.Before(), model.ActiveRolloutsOf(ro.OrgID))); n >= maxActive {
 		return found, model.Errorf(model.Conflict, "the organization has %d open rollouts: wait for some, or cancel them", n)
 	}
-	ids, tried := idsOf(hosts), *ro
+	ids := idsOf(hosts)
+	tried := *ro
 	if err := w.try(tx, &tried, ids, waves.Canary); err != nil {
 		return found, err
 	}
@@ -84,7 +86,8 @@ func (w World) start(tx *state.Tx, ro *model.RolloutRow, hosts []*model.HostRow,
 	if k.executes() {
 		ro.Author = waves.Author
 	}
-	ro.Active, ro.Unlisted = true, len(ids)
+	ro.Active = true
+	ro.Unlisted = len(ids)
 	if ro.Selected, err = state.PutContent(tx, ro.OrgID, model.ToJSON(ids)); err != nil {
 		return found, err
 	}
@@ -128,7 +131,8 @@ func (w World) try(tx *state.Tx, ro *model.RolloutRow, ids []string, canary stri
 
 // preview carries an action out on the first hosts of a dry run. LeftOut counts the others.
 func (w World) preview(tx *state.Tx, ro *model.RolloutRow, hosts []*model.HostRow) model.Plan {
-	out, tried := model.Plan{Description: ro.Title}, 0
+	out := model.Plan{Description: ro.Title}
+	tried := 0
 	for _, h := range hosts {
 		name := environmentName(tx, h.EnvID()) + "/" + h.Name
 		out.Selected = append(out.Selected, name)

@@ -42,7 +42,8 @@ func betweenOperations(row *model.RolloutHostRow) bool {
 
 // nextOperation decides the next step of an orchestration. It returns false if the rules of other rollouts decide.
 func (w World) nextOperation(r state.Reader, s status) (step, bool) {
-	ro, due := *s.RolloutRow, s.where(betweenOperations)
+	ro := *s.RolloutRow
+	due := s.where(betweenOperations)
 	switch {
 	case ro.Outcome != "":
 		return step{rollout: &ro, rows: due, each: cancelTurn}, len(due) > 0
@@ -66,7 +67,8 @@ func cancelTurn(tx *state.Tx, _ *model.RolloutRow, row *model.RolloutHostRow) er
 func afterTrigger(r state.Reader, ro model.RolloutRow) step {
 	run := *ro.Orchestration
 	id := run.After
-	ro.Orchestration, run.After = &run, ""
+	ro.Orchestration = &run
+	run.After = ""
 	write, ok := state.Get[model.RolloutRow](r, model.RolloutKey(ro.OrgID, id))
 	if !ok {
 		return step{rollout: &ro}
@@ -77,9 +79,11 @@ func afterTrigger(r state.Reader, ro model.RolloutRow) step {
 	case now == model.RolloutReplaced:
 		run.After = write.ReplacedBy
 	case now == model.RolloutFailed:
-		ro.Halt, ro.Reason = model.RolloutStopped, "rollout "+id+" of the setting that triggers it has failed: repair that and resume this one, or cancel it"
+		ro.Halt = model.RolloutStopped
+		ro.Reason = "rollout " + id + " of the setting that triggers it has failed: repair that and resume this one, or cancel it"
 	case now != model.RolloutSucceeded:
-		ro.Halt, ro.Outcome = model.RolloutCanceled, model.RolloutCanceled
+		ro.Halt = model.RolloutCanceled
+		ro.Outcome = model.RolloutCanceled
 	}
 	return step{rollout: &ro}
 }
@@ -115,14 +119,21 @@ func (w World) beginTurn(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutH
 		if moved(tx, row) {
 			return agents.EndRolloutHost(tx, row, model.RolloutCanceled, "it has moved to another environment since it was selected")
 		}
-		if row.Started = tx.Now(); ro.Clearance.Approved {
+		row.Started = tx.Now()
+		if ro.Clearance.Approved {
 			turn.Commands = commandsDigest(tx.Untracked(), ro.Orchestration, row.HostID)
 		}
 	}
 	if last := turn.Last(); last != nil && last.State == model.RolloutFailed {
-		turn.Begun, turn.Left, row.Changes = turn.Begun[:len(turn.Begun)-1], turn.Left+1, nil
+		turn.Begun = turn.Begun[:len(turn.Begun)-1]
+		turn.Left = turn.Left + 1
+		row.Changes = nil
 	}
-	row.State, row.Wave, row.Reason, row.Ended, row.Check = model.RolloutRunning, ro.Wave, "", time.Time{}, ""
+	row.State = model.RolloutRunning
+	row.Wave = ro.Wave
+	row.Reason = ""
+	row.Ended = time.Time{}
+	row.Check = ""
 	if broken := brokenService(tx, row); turn.Left == 0 && broken != "" {
 		return agents.EndRolloutHost(tx, row, model.RolloutFailed, broken)
 	}
@@ -146,14 +157,17 @@ func (w World) operate(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHos
 				"its name, environment or labels make other commands than were approved: restore them and continue, or start a new run")
 		}
 		op := ro.Orchestration.Operations[len(turn.Begun)]
-		turn.Begun, turn.Left = append(turn.Begun, model.OperationResult{State: model.RolloutRunning, Started: tx.Now()}), turn.Left-1
+		turn.Begun = append(turn.Begun, model.OperationResult{State: model.RolloutRunning, Started: tx.Now()})
+		turn.Left = turn.Left - 1
 		a, err := w.carryOutOperation(tx, ro, op, row.HostID)
 		if err == nil && op.Executes() {
 			err = startOperation(tx, row, op, a)
 		}
 		switch last := turn.Last(); {
 		case isSkip(err):
-			last.State, last.Ended, last.Reason = model.RolloutSkipped, tx.Now(), err.Error()
+			last.State = model.RolloutSkipped
+			last.Ended = tx.Now()
+			last.Reason = err.Error()
 		case err != nil:
 			return agents.EndRolloutHost(tx, row, model.RolloutFailed, err.Error())
 		case op.Executes():
@@ -181,7 +195,8 @@ func startOperation(tx *state.Tx, row *model.RolloutHostRow, op model.RunOperati
 		a.Limit = cmp.Or(a.Limit, checkLimit.String())
 	}
 	e := commandExecution(&a)
-	e.Name, e.On = fmt.Sprint(op.Action, " ", len(row.Turn.Begun)), op.HostID
+	e.Name = fmt.Sprint(op.Action, " ", len(row.Turn.Begun))
+	e.On = op.HostID
 	e.Payload = model.ToJSON(model.CommandPayload{Argv: a.Argv, As: a.As, Repeat: op.Action == model.OperationCheck})
 	return agents.StartExecution(tx, row, e)
 }
@@ -266,9 +281,13 @@ func (w World) carryOutOperation(tx *state.Tx, ro *model.RolloutRow, op model.Ru
 		return a, (&target{tx: tx, host: on}).mayRunCommand()
 	}
 	one := *ro
-	one.Action, one.Orchestration = &a, nil
+	one.Action = &a
+	one.Orchestration = nil
 	if _, err = w.carryOut(tx, &one, hostID); err == nil {
-		ro.Waves, ro.Environments, ro.Carries, ro.Author = one.Waves, one.Environments, one.Carries, one.Author
+		ro.Waves = one.Waves
+		ro.Environments = one.Environments
+		ro.Carries = one.Carries
+		ro.Author = one.Author
 	}
 	return a, err
 }
@@ -287,14 +306,16 @@ func (w World) tryOperations(tx *state.Tx, ro *model.RolloutRow, hostID string) 
 		doc := model.OperationProgress{Position: i, Title: op.Title, Progress: progress(model.RolloutPending, time.Time{}, time.Time{})}
 		switch {
 		case isSkip(err):
-			doc.Progress, skipped = progress(model.RolloutSkipped, time.Time{}, time.Time{}), append(skipped, err)
+			doc.Progress = progress(model.RolloutSkipped, time.Time{}, time.Time{})
+			skipped = append(skipped, err)
 			doc.Reason = err.Error()
 		case err != nil:
 			doc.Progress = progress(model.RolloutFailed, time.Time{}, time.Time{})
 			doc.Error = err.Error()
 			return append(tried, doc), model.Errorf(model.CodeOf(err), "operation %d: %s", i+1, err.Error())
 		case op.Executes():
-			if doc.Script = a.Script; a.Script != "" {
+			doc.Script = a.Script
+			if a.Script != "" {
 				a.Script = state.Digest([]byte(a.Script))
 			}
 			doc.Command = a.Line()

@@ -27,7 +27,8 @@ type step struct {
 func (w World) next(r state.Reader, s status) step {
 	var check step
 	if s.Waves.Verifies() && s.Halt != model.RolloutPaused {
-		if check = w.nextCheck(r, s); check.rollout != nil {
+		check = w.nextCheck(r, s)
+		if check.rollout != nil {
 			return check
 		}
 	}
@@ -58,7 +59,10 @@ func (w World) nextWork(r state.Reader, s status) step {
 	case ro.Halt == model.RolloutCanceled:
 		return s.cancellation(r)
 	case !s.state().Open():
-		ro.Active, ro.Halt, ro.Reason, ro.Plan = false, "", "", ""
+		ro.Active = false
+		ro.Halt = ""
+		ro.Reason = ""
+		ro.Plan = ""
 		return step{rollout: &ro}
 	case ro.Halt == model.RolloutPaused:
 		return step{}
@@ -111,7 +115,8 @@ func (w World) nextWave(r state.Reader, s status) step {
 		return step{rollout: &ro, rows: rows, each: failForService}
 	}
 	if limit != "" && ro.Halt == "" {
-		ro.Halt, ro.Reason = model.RolloutStopped, limit
+		ro.Halt = model.RolloutStopped
+		ro.Reason = limit
 		return step{rollout: &ro}
 	}
 	if len(wave) == 1 && wave[0].HostID == ro.Waves.Canary && !onlyRetries {
@@ -121,12 +126,14 @@ func (w World) nextWave(r state.Reader, s status) step {
 	}
 	rows := s.candidates(r, onlyRetries, len(s.rows), nil)
 	if len(rows) > 0 && s.needsCanary() {
-		rows, ro.Waves.Canary = rows[:1], rows[0].HostID
+		ro.Waves.Canary = rows[0].HostID
+		rows = rows[:1]
 	}
 	if len(rows) == 0 || s.siblingAtWork(r) {
 		return step{}
 	}
-	ro.Wave, ro.WaveSize = ro.Wave+1, len(rows)
+	ro.Wave = ro.Wave + 1
+	ro.WaveSize = len(rows)
 	return step{rollout: &ro, rows: rows, each: w.release}
 }
 
@@ -190,7 +197,8 @@ func (s status) limitReached(r state.Reader) string {
 	count := map[string]int{}
 	for _, row := range failed {
 		group, waves := s.wavesOf(row)
-		if count[group]++; count[group] >= waves.MaxFailures {
+		count[group]++
+		if count[group] >= waves.MaxFailures {
 			return fmt.Sprintf("the limit of failed hosts (%d) was reached", waves.MaxFailures)
 		}
 	}
@@ -237,7 +245,9 @@ func (s status) candidates(r state.Reader, onlyRetries bool, n int, wave []*mode
 	slices.SortStableFunc(pending, inTurnOrder)
 	// A share counts only the hosts that have work.
 	working := s.countByWaves(s.where(func(row *model.RolloutHostRow) bool { return !row.Idle && row.State != model.RolloutSkipped }))
-	all, taken, gates := s.countByWaves(s.rows), s.countByWaves(wave), newPacer(r, s.RolloutRow)
+	all := s.countByWaves(s.rows)
+	taken := s.countByWaves(wave)
+	gates := newPacer(r, s.RolloutRow)
 	for _, row := range pending {
 		if row.Turn != nil && (len(rows) == n || len(rows) == s.Waves.Size(len(s.rows)) || s.waitsFor(r, row) != "" || gates.waits(row) != "") { // no host passes another
 			break

@@ -29,10 +29,13 @@ type duty struct {
 }
 
 func dutiesOf(s *rulestest.Site) []duty {
-	ctx, db := s.T.Context(), s.DB
-	reporter, recorder := fleet.NewReporter(db, &fleet.Index{}), usage.Recorder{Store: db}
+	ctx := s.T.Context()
+	db := s.DB
+	reporter := fleet.NewReporter(db, &fleet.Index{})
+	recorder := usage.Recorder{Store: db}
 	changes := orchestrate.NewChangeCleaner(db, orchestrate.ChangeRetention{Expiry: time.Hour, Age: 24 * time.Hour, Max: 1000}, db.Now)
-	lister, kept := orchestrate.NewHostLister(db), notify.LogLimits{AuditBytes: 1 << 20, AuditAge: 24 * time.Hour}
+	lister := orchestrate.NewHostLister(db)
+	kept := notify.LogLimits{AuditBytes: 1 << 20, AuditAge: 24 * time.Hour}
 	var rollouts rollout.Cleaner
 	var logs state.LogCompactor
 	var runsAt state.Position

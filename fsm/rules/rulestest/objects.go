@@ -74,7 +74,8 @@ func (w *World) PlatformAndDistribution() (platID, distID string) {
 		if err != nil {
 			return err
 		}
-		platID, distID = pr.ID, dr.ID
+		platID = pr.ID
+		distID = dr.ID
 		return nil
 	})
 	return platID, distID

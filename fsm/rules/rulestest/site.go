@@ -55,11 +55,13 @@ func (w *World) EnrollHosts(n int) *Site {
 	s := &Site{World: w, AppID: app.ID, IDs: map[string]string{}, files: map[string][]string{}}
 	for i := range n {
 		name := fmt.Sprintf("h%02d", i)
-		s.Names, s.IDs[name] = append(s.Names, name), w.Enroll(name, name)
+		s.Names = append(s.Names, name)
+		s.IDs[name] = w.Enroll(name, name)
 		w.Do(w.Install(s.IDs[name], "web"))
 	}
 	s.Settle()
-	s.waves, s.files = nil, map[string][]string{}
+	s.waves = nil
+	s.files = map[string][]string{}
 	return s
 }
 
@@ -123,8 +125,10 @@ func (s *Site) carryOut(tx *state.Tx, name string) error {
 		}
 		outcomes = append(outcomes, agents.StepOutcome{Step: i, OK: true, Changed: true})
 	}
-	if last := &outcomes[len(outcomes)-1]; fails {
-		last.OK, last.Error = false, "nginx does not start"
+	last := &outcomes[len(outcomes)-1]
+	if fails {
+		last.OK = false
+		last.Error = "nginx does not start"
 	}
 	return agents.RecordResult(tx, name, o.ID, outcomes)
 }
@@ -173,7 +177,8 @@ func (s *Site) ExpectWaves(want ...int) {
 
 // TakeWaves returns the sizes of the waves so far, and forgets them.
 func (s *Site) TakeWaves() (sizes []int) {
-	sizes, s.waves = s.waves, nil
+	sizes = s.waves
+	s.waves = nil
 	return sizes
 }
 

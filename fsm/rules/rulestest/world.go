@@ -40,7 +40,8 @@ func New(t *testing.T) *World {
 		if err != nil {
 			return err
 		}
-		w.Org, w.Env = o.ID, e.ID
+		w.Org = o.ID
+		w.Env = e.ID
 		return nil
 	})
 	return w
@@ -137,7 +138,8 @@ func (w *World) Finish(hostID string, failing ...int) {
 				e.Tasks[i].Status = model.TaskOK
 			}
 			for _, i := range failing {
-				e.Tasks[i].Status, e.Tasks[i].Error = model.TaskError, "failed"
+				e.Tasks[i].Status = model.TaskError
+				e.Tasks[i].Error = "failed"
 			}
 			e.Done = true
 			if err := agents.PutChange(tx, e); err != nil {
@@ -273,6 +275,7 @@ func As(write Write) Write {
 
 // Advance moves the clock of the store forward.
 func (w *World) Advance(d time.Duration) {
-	at, since := w.DB.Now().Add(d), time.Now()
+	at := w.DB.Now().Add(d)
+	since := time.Now()
 	w.DB.SetClock(func() time.Time { return at.Add(time.Since(since)) })
 }

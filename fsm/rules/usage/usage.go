@@ -26,15 +26,21 @@ func CountChange(tx *state.Tx, orgID string) error {
 func Close(tx *state.Tx, o *model.OrganizationRow) error {
 	return update(tx, o.ID, func(row *model.UsageRow) {
 		measure(tx, o, row)
-		row.Hosts, row.Bytes, row.Deleted = 0, 0, true
+		row.Hosts = 0
+		row.Bytes = 0
+		row.Deleted = true
 	})
 }
 
 // measure sets the present name and levels in a row of the present hour.
 func measure(tx *state.Tx, o *model.OrganizationRow, row *model.UsageRow) {
-	row.Name, row.Hosts, row.Bytes = o.Name, countHosts(tx.Untracked(), o.ID), state.StoredBytes(tx, o.ID)
+	row.Name = o.Name
+	row.Hosts = countHosts(tx.Untracked(), o.ID)
+	row.Bytes = state.StoredBytes(tx, o.ID)
 	row.HostHours += max(row.Hosts-row.HourHosts, 0)
-	row.HourHosts, row.PeakHosts, row.PeakBytes = max(row.HourHosts, row.Hosts), max(row.PeakHosts, row.Hosts), max(row.PeakBytes, row.Bytes)
+	row.HourHosts = max(row.HourHosts, row.Hosts)
+	row.PeakHosts = max(row.PeakHosts, row.Hosts)
+	row.PeakBytes = max(row.PeakBytes, row.Bytes)
 }
 
 func countHosts(r state.Reader, orgID string) int {
@@ -67,14 +73,16 @@ func archive(tx *state.Tx, row model.UsageRow) error {
 	for _, key := range keys[:max(len(keys)+1-KeptDays, 0)] {
 		state.Delete[model.UsageRow](tx, key)
 	}
-	row.Past, row.Name = true, ""
+	row.Past = true
+	row.Name = ""
 	return state.Put(tx, &row)
 }
 
 // rewind returns the row of the present day after the cluster's time was set back. It takes over the changes of later days, and deletes
 // their rows.
 func rewind(tx *state.Tx, latest model.UsageRow, hour time.Time) model.UsageRow {
-	today, changes := hour.Truncate(Day), latest.Changes
+	today := hour.Truncate(Day)
+	changes := latest.Changes
 	row := model.UsageRow{OrgID: latest.OrgID, Hour: hour}
 	for _, past := range state.List[model.UsageRow](tx, model.ObjectsOf(latest.OrgID)) {
 		if past.Hour.Sub(today) < Day {
@@ -86,7 +94,9 @@ func rewind(tx *state.Tx, latest model.UsageRow, hour time.Time) model.UsageRow 
 			state.Delete[model.UsageRow](tx, past.Key())
 		}
 	}
-	row.Name, row.Past, row.Changes = latest.Name, false, row.Changes+changes
+	row.Name = latest.Name
+	row.Past = false
+	row.Changes = row.Changes + changes
 	return row
 }
 
@@ -96,10 +106,15 @@ func advance(row model.UsageRow, hour time.Time) model.UsageRow {
 		return row
 	}
 	if start := hour.Truncate(Day); row.Hour.Before(start) {
-		row.Hour, row.HostHours, row.PeakHosts, row.PeakBytes, row.Changes = start, row.Hosts, row.Hosts, row.Bytes, 0
+		row.Hour = start
+		row.HostHours = row.Hosts
+		row.PeakHosts = row.Hosts
+		row.PeakBytes = row.Bytes
+		row.Changes = 0
 	}
 	row.HostHours += row.Hosts * int(hour.Sub(row.Hour)/time.Hour)
-	row.Hour, row.HourHosts = hour, row.Hosts
+	row.Hour = hour
+	row.HourHosts = row.Hosts
 	return row
 }
 
@@ -112,7 +127,8 @@ func Of(r state.Reader, orgID string, p Period) (days []model.Usage) {
 	if !ok {
 		return nil
 	}
-	name, end := nameOf(r, latest), r.Now().UTC().Truncate(time.Hour)
+	name := nameOf(r, latest)
+	end := r.Now().UTC().Truncate(time.Hour)
 	if latest.Deleted {
 		end = latest.Hour
 	}
@@ -142,7 +158,8 @@ func All(r state.Reader, name string, p Period) (days []model.Usage, err error) 
 	}
 	for _, latest := range state.List[model.UsageRow](r, model.LatestUsage) {
 		if name == "" || name == nameOf(r, latest) {
-			days, err = append(days, Of(r, latest.OrgID, p)...), nil
+			days = append(days, Of(r, latest.OrgID, p)...)
+			err = nil
 		}
 	}
 	slices.SortStableFunc(days, func(a, b model.Usage) int {

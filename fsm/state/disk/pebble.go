@@ -181,9 +181,11 @@ func (w *writer) add(key, value []byte) error {
 		}
 		f = vfs.NewSyncingFile(f, vfs.SyncingFileOptions{BytesPerSync: w.d.opts.BytesPerSync}) // a sync of the raft log may wait for all pending writes
 		w.file = sstable.NewWriter(objstorageprovider.NewFileWritable(f), w.d.opts.MakeWriterOptions(0, w.d.db.TableFormat()))
-		w.first, w.size = key[0], 0
+		w.first = key[0]
+		w.size = 0
 	}
-	if w.size += len(key) + len(value); value == nil {
+	w.size += len(key) + len(value)
+	if value == nil {
 		return w.file.Delete(key)
 	}
 	return w.file.Set(key, value)
@@ -191,7 +193,8 @@ func (w *writer) add(key, value []byte) error {
 
 func (w *writer) endFile() error {
 	file := w.file
-	if w.file = nil; file == nil {
+	w.file = nil
+	if file == nil {
 		return nil
 	}
 	return file.Close()

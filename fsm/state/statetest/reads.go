@@ -12,7 +12,9 @@ type Cost struct {
 // Measure returns the cost of f, together with that of everything that uses the store meanwhile.
 func (db *DB) Measure(f func()) Cost {
 	var mu sync.Mutex
-	cost, before, ended := Cost{Reads: map[string]int{}}, db.st.AppliedIndex(), false
+	cost := Cost{Reads: map[string]int{}}
+	before := db.st.AppliedIndex()
+	ended := false
 	db.st.OnRead(func(table string, n int) {
 		mu.Lock()
 		defer mu.Unlock()
@@ -25,6 +27,7 @@ func (db *DB) Measure(f func()) Cost {
 	f()
 	mu.Lock()
 	defer mu.Unlock()
-	ended, cost.Commits = true, int(db.st.AppliedIndex()-before)
+	ended = true
+	cost.Commits = int(db.st.AppliedIndex() - before)
 	return cost
 }

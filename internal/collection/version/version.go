@@ -10,7 +10,8 @@ import (
 // split returns the parts of [EPOCH:]UPSTREAM[-RELEASE].
 func split(version string) (epoch, upstream, release string) {
 	if digits, rest := span(version, isDigit); digits != "" && strings.HasPrefix(rest, ":") {
-		epoch, version = digits, rest[1:]
+		epoch = digits
+		version = rest[1:]
 	}
 	if i := strings.LastIndexByte(version, '-'); i >= 0 {
 		return epoch, version[:i], version[i+1:]
@@ -44,7 +45,8 @@ func debianPart(a, b string) int {
 			return order
 		}
 		if debianRank(a) != 0 {
-			a, b = a[1:], b[1:]
+			a = a[1:]
+			b = b[1:]
 			continue
 		}
 		digitsA, restA := span(a, isDigit)
@@ -52,7 +54,8 @@ func debianPart(a, b string) int {
 		if order := compareDigits(digitsA, digitsB); order != 0 {
 			return order
 		}
-		a, b = restA, restB
+		a = restA
+		b = restB
 	}
 	return 0
 }
@@ -94,7 +97,8 @@ func rpmPart(a, b string) int {
 		if order != 0 {
 			return order
 		}
-		a, b = restA, restB
+		a = restA
+		b = restB
 	}
 }
 
@@ -119,7 +123,8 @@ func rpmSegment(version string) (kind int, text, rest string) {
 
 // compareDigits compares numbers of any length.
 func compareDigits(a, b string) int {
-	a, b = strings.TrimLeft(a, "0"), strings.TrimLeft(b, "0")
+	a = strings.TrimLeft(a, "0")
+	b = strings.TrimLeft(b, "0")
 	return cmp.Or(cmp.Compare(len(a), len(b)), strings.Compare(a, b))
 }
 

@@ -32,11 +32,13 @@ func (g *generator) assign() {
 		g.body()
 		g.tag("</#" + scope + ">")
 	case 6:
-		k, name = num, g.fresh()
+		k = num
+		name = g.fresh()
 		g.tag(fmt.Sprintf("<#assign %s = %s>", name, g.small()))
 		g.tag(fmt.Sprintf("<#assign %s%s>", name, g.c.pick("++", "--", " += 2", " -= 1", " *= 3", " /= 2", " %= 2")))
 	case 7:
-		k, name = text, g.fresh()
+		k = text
+		name = g.fresh()
 		g.tag(fmt.Sprintf("<#assign %s = 'p'>", name))
 		g.tag(fmt.Sprintf("<#assign %s += (%s)>", name, g.expr(g.printable())))
 	}
@@ -259,7 +261,8 @@ func (g *generator) nestedMacros() {
 		g.line()
 		return
 	}
-	outer, inner := blocks[g.c.below(len(blocks))], blocks[g.c.below(len(blocks))]
+	outer := blocks[g.c.below(len(blocks))]
+	inner := blocks[g.c.below(len(blocks))]
 	g.tag("<@" + outer + " 'o'; a, c>")
 	g.tag("<@" + inner + " p=(" + g.expr(text) + ") q=1; d>")
 	g.interpolation("a!'-'")

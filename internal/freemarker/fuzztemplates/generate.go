@@ -46,7 +46,8 @@ func generate(c *choices) sample {
 	if c.oneIn(6) {
 		marks := [][2]string{{"##", "##"}, {"{{", "}}"}, {"@{", "}"}, {"<%", "%>"}, {"[[", "]]"}}
 		m := marks[c.below(len(marks))]
-		g.start, g.end = m[0], m[1]
+		g.start = m[0]
+		g.end = m[1]
 	}
 	if c.oneIn(8) {
 		g.newline = "\r\n"
@@ -60,7 +61,11 @@ func generate(c *choices) sample {
 	for range 1 + c.below(6) {
 		g.element()
 	}
-	s.ours, s.reference, s.start, s.end, s.made = g.ours.String(), g.reference.String(), g.start, g.end, c.made
+	s.ours = g.ours.String()
+	s.reference = g.reference.String()
+	s.start = g.start
+	s.end = g.end
+	s.made = c.made
 	return s
 }
 

@@ -57,7 +57,8 @@ func fuzz(ctx context.Context, o options, out io.Writer) (found int, err error) 
 	}
 	defer func() { err = errors.Join(err, engine.Close()) }()
 	say(out, "templates from seed %d on, for %s", o.seed, o.time)
-	tried, texts := 0, 0
+	tried := 0
+	texts := 0
 	for ctx.Err() == nil && (o.count == 0 || tried < o.count) && found < o.stop {
 		seed := o.seed + uint64(tried)
 		tried++
@@ -170,7 +171,8 @@ func inLazy(text string, e *freemarker.Error) bool {
 		case ')':
 			depth++
 		case '(':
-			if depth--; depth < 0 {
+			depth--
+			if depth < 0 {
 				depth = 0
 				for _, name := range []string{"?map", "?filter", "?take_while", "?drop_while"} {
 					if strings.HasSuffix(text[:i], name) {

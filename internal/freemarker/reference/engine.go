@@ -74,7 +74,8 @@ func findJar(ctx context.Context) (string, error) {
 		return "", fmt.Errorf("%w (%w)", ErrAbsent, err)
 	}
 	for line := range strings.Lines(string(list)) {
-		if line = strings.TrimSpace(line); filepath.Base(line) == "freemarker.jar" {
+		line = strings.TrimSpace(line)
+		if filepath.Base(line) == "freemarker.jar" {
 			return line, nil
 		}
 	}
@@ -102,7 +103,8 @@ func (e *Engine) start(ctx context.Context, jar string) error {
 	if err := e.cmd.Start(); err != nil {
 		return fmt.Errorf("starting java: %w", err)
 	}
-	e.in, e.out = in, bufio.NewReader(out)
+	e.in = in
+	e.out = bufio.NewReader(out)
 	return nil
 }
 

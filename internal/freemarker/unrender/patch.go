@@ -26,7 +26,8 @@ func (p *patch) add(h hunk) error {
 	at := p.placeBefore(h.from)
 	for i := h.from; i < h.to; i++ {
 		old := p.output[i]
-		if at = old.source; at == noSource {
+		at = old.source
+		if at == noSource {
 			return errComputed(i)
 		}
 		taken := 0
@@ -41,7 +42,9 @@ func (p *patch) add(h hunk) error {
 		case len(added) >= h.to-i: // a line stays inside the condition of the one that it replaces
 			taken = 1
 		}
-		p.deleted[at], p.inserted[at], added = true, append(p.inserted[at], added[:taken]...), added[taken:]
+		p.deleted[at] = true
+		p.inserted[at] = append(p.inserted[at], added[:taken]...)
+		added = added[taken:]
 	}
 	if at == noSource {
 		return errComputed(h.from)
@@ -146,7 +149,8 @@ func (w *writer) writeLine(o outputLine) {
 
 // writeText writes a text so that it renders as itself.
 func (w *writer) writeText(text string) {
-	was, content := w.noParse, strings.TrimRight(text, "\r\n")
+	was := w.noParse
+	content := strings.TrimRight(text, "\r\n")
 	w.setNoParse(was || w.hasSyntax(text))
 	w.WriteString(strings.ReplaceAll(content, "</#noparse", "</#no</#noparse><#noparse>parse"))
 	w.setNoParse(was)

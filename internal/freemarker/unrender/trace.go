@@ -32,9 +32,11 @@ func (l line) blank() bool {
 // lines divides the template into lines.
 func (t Template) lines() []line {
 	var lines []line
-	parts, start := freemarker.Parts(t.Text, t.Options), 0
+	parts := freemarker.Parts(t.Text, t.Options)
+	start := 0
 	for text := range strings.Lines(t.Text) {
-		l, end := line{text: text}, start+len(text)
+		l := line{text: text}
+		end := start + len(text)
 		for len(parts) > 0 && parts[0].End < start {
 			parts = parts[1:]
 		}
@@ -54,7 +56,8 @@ func (t Template) lines() []line {
 			}
 		}
 		l.literal = literal.String()
-		lines, start = append(lines, l), end
+		lines = append(lines, l)
+		start = end
 	}
 	return lines
 }

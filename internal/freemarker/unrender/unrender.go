@@ -77,7 +77,8 @@ func hunks(output []outputLine, found string) []hunk {
 			out = append(out, hunk{from: lineAt[e.Start]})
 		}
 		last := &out[len(out)-1]
-		last.to, last.added = lineAt[e.End], slices.AppendSeq(last.added, strings.Lines(e.New))
+		last.to = lineAt[e.End]
+		last.added = slices.AppendSeq(last.added, strings.Lines(e.New))
 	}
 	return out
 }
@@ -91,7 +92,8 @@ func (t Template) guessSettings(output []outputLine, found string) Settings {
 		for _, old := range output[h.from:h.to] {
 			for i, line := range h.added {
 				if key, value := t.changedSetting(old, line); key != "" {
-					changed[key], h.added = value, h.added[i+1:]
+					changed[key] = value
+					h.added = h.added[i+1:]
 					break
 				}
 			}

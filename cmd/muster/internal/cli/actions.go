@@ -51,15 +51,20 @@ func readArguments(s *session, a *model.HostAction) (err error) {
 	case "waive", "revoke", "ask":
 		return answerAction(s, a)
 	case "remove":
-		a.Application, a.Purge = s.args[1], s.on("purge")
+		a.Application = s.args[1]
+		a.Purge = s.on("purge")
 	case "unset":
-		a.Key, a.Application = s.args[0], s.text("application")
+		a.Key = s.args[0]
+		a.Application = s.text("application")
 	case "move":
 		a.Environment = s.args[1]
 	case "handler":
-		a.Application, a.Handler = s.args[1], s.args[2]
+		a.Application = s.args[1]
+		a.Handler = s.args[2]
 	case "service", "package":
-		a.Application, a.Name, a.Release = s.args[1], s.args[2], s.text("release")
+		a.Application = s.args[1]
+		a.Name = s.args[2]
+		a.Release = s.text("release")
 	case "reapply":
 		a.Resource, err = reappliedFile(s)
 	case "reapply-drift":
@@ -69,7 +74,8 @@ func readArguments(s *session, a *model.HostAction) (err error) {
 	case "upgrade":
 		a.For = s.text("trial")
 	case "pause":
-		a.For, a.Reason = s.text("for"), s.text("reason")
+		a.For = s.text("for")
+		a.Reason = s.text("reason")
 	}
 	return err
 }
@@ -86,7 +92,9 @@ func contextAction(s *session, a *model.HostAction) error {
 		return err
 	}
 	ctx, err := model.Decode[model.ApplicationContext](model.ToJSON(doc))
-	a.Application, a.Settings, a.Services = s.args[1], ctx.Settings, ctx.Services
+	a.Application = s.args[1]
+	a.Settings = ctx.Settings
+	a.Services = ctx.Services
 	return err
 }
 
@@ -95,7 +103,9 @@ func settingAction(s *session, a *model.HostAction) error {
 		return usagef("--%s is for one setting: leave out -q, and give it to a role with --role", sources[0])
 	}
 	value, err := s.typedValue()
-	a.Key, a.Value, a.Application = s.args[0], model.ToJSON(value), s.text("application")
+	a.Key = s.args[0]
+	a.Value = model.ToJSON(value)
+	a.Application = s.text("application")
 	return err
 }
 
@@ -166,7 +176,8 @@ func (s *session) onSelection(action string, complete actionFunc) (err error) {
 			return err
 		}
 	}
-	req.Hosts, req.DryRun = plan.Selected, false
+	req.Hosts = plan.Selected
+	req.DryRun = false
 	if plan.ID == "" {
 		s.note("warning: %s", planIDText(&plan))
 	} else {

@@ -95,8 +95,13 @@ func questionColumns() []model.Column {
 // answerAction completes a waiver, its revocation or a question from the command line.
 func answerAction(s *session, a *model.HostAction) error {
 	a.Resource = s.args[1]
-	a.Until, a.For, a.Reason, a.Any = s.text("until"), s.text("for"), s.text("reason"), s.on("any")
-	a.To, a.Message, a.Remind = s.text("to"), s.text("message"), s.text("remind")
+	a.Until = s.text("until")
+	a.For = s.text("for")
+	a.Reason = s.text("reason")
+	a.Any = s.on("any")
+	a.To = s.text("to")
+	a.Message = s.text("message")
+	a.Remind = s.text("remind")
 	if s.cmd.Flags().Lookup("reason") != nil && (a.Reason == "" || (a.Until == "") == (a.For == "")) {
 		return usagef("a waiver needs --reason, and either --until DATE or --for DURATION")
 	}
@@ -122,7 +127,8 @@ func printAnswered(cols []model.Column, did string) func(*session, client.Op) er
 }
 
 func (s *session) noteAnswered(op client.Op, did, resource string) {
-	if s.reported = true; s.tabular() {
+	s.reported = true
+	if s.tabular() {
 		org, host := objectOf(routeNamed("hosts.show", ""), op.Params, "")
 		s.note("%s", oneLine(org+did+" "+resource+" of "+host))
 	}
@@ -200,7 +206,8 @@ func reapplyDrift(s *session) error {
 // adoptDrift prints the proposal of an adoption, accepts one, or does both.
 func adoptDrift(s *session, op client.Op) error {
 	req := &model.AdoptRequest{Resource: s.args[1], Proposal: s.text("accept")}
-	op.Body, s.reported = req, true
+	op.Body = req
+	s.reported = true
 	if !s.cmd.Flags().Changed("accept") {
 		var err error
 		if req.Proposal, err = s.proposeAdoption(op); err != nil || !s.on("yes") {
@@ -211,7 +218,8 @@ func adoptDrift(s *session, op client.Op) error {
 	if err := s.cl.Call(s.ctx, op, &doc); err != nil {
 		return err
 	}
-	if s.noteAnswered(op, "adopted", field(parse(doc), "resource")); s.whole() {
+	s.noteAnswered(op, "adopted", field(parse(doc), "resource"))
+	if s.whole() {
 		return s.printDocument(doc)
 	}
 	return nil

@@ -37,7 +37,8 @@ func askText(ctx context.Context, in io.Reader, prompt io.Writer, what string, m
 		b   []byte
 		err error
 	}
-	read, leave := func() ([]byte, error) { return io.ReadAll(io.LimitReader(in, most)) }, func() {}
+	read := func() ([]byte, error) { return io.ReadAll(io.LimitReader(in, most)) }
+	leave := func() {}
 	if f, ok := in.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
 		before, err := term.GetState(int(f.Fd()))
 		if err != nil {
@@ -45,7 +46,8 @@ func askText(ctx context.Context, in io.Reader, prompt io.Writer, what string, m
 		}
 		fmt.Fprintf(prompt, "%s: ", what)
 		defer fmt.Fprintln(prompt)
-		read, leave = func() ([]byte, error) { return term.ReadPassword(int(f.Fd())) }, func() { _ = term.Restore(int(f.Fd()), before) }
+		read = func() ([]byte, error) { return term.ReadPassword(int(f.Fd())) }
+		leave = func() { _ = term.Restore(int(f.Fd()), before) }
 	}
 	got := make(chan answer, 1)
 	go func() {

@@ -47,7 +47,8 @@ than take an older backup.`,
 
 // openBucket opens the bucket that flags or variables name.
 func (s *session) openBucket() (*backup.Bucket, error) {
-	url, file := s.value("backup-url"), s.value("backup-credentials-file")
+	url := s.value("backup-url")
+	file := s.value("backup-credentials-file")
 	if url == "" || file == "" {
 		return nil, usagef("name the bucket: give --backup-url and --backup-credentials-file, as on the nodes")
 	}
@@ -108,7 +109,8 @@ func fetchBackup(s *session) error {
 	err = s.writeOutput(s.args[0], func(f *os.File) error {
 		m := s.meter(f, "received")
 		err := bucket.Download(s.ctx, chosen, m)
-		if m.end(); err != nil {
+		m.end()
+		if err != nil {
 			return err
 		}
 		if sum, err = summarizeBackup(f, keys); err != nil {
@@ -140,7 +142,8 @@ func chooseBackup(all []backup.Object, name []string, keys *seal.Keyring) (backu
 	var opens string // the newest that keys open
 	for _, o := range all {
 		if keys.Has(o.Key) {
-			chosen, opens = o, o.Name
+			chosen = o
+			opens = o.Name
 		} else if opens != "" && o.Cluster == chosen.Cluster {
 			chosen = o
 		}

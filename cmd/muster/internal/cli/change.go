@@ -78,7 +78,8 @@ func listChanges(s *session) error {
 			state = "ERROR"
 		}
 		doc, _ := parse(items[i]).(map[string]any) // it was decoded just now
-		doc["state"], doc["tasks"] = state, len(ch.Tasks)
+		doc["state"] = state
+		doc["tasks"] = len(ch.Tasks)
 		items[i], err = json.Marshal(doc)
 	}
 	if err != nil {
@@ -132,7 +133,8 @@ func waitForChanges(s *session) error {
 	after, err := s.cmd.Flags().GetInt("after")
 	if err == nil && !s.cmd.Flags().Changed("after") {
 		var pending []model.ChangeView
-		if pending, err = client.List[model.ChangeView](s.ctx, s.cl, op); len(pending) > 0 {
+		pending, err = client.List[model.ChangeView](s.ctx, s.cl, op)
+		if len(pending) > 0 {
 			after = pending[0].OrderNum - 1
 		} else if err == nil {
 			after, err = s.cl.LastChange(s.ctx, op.Params)

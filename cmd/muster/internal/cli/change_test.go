@@ -19,7 +19,8 @@ func TestChangesOfAHostShowUserAndCause(t *testing.T) {
 	sh.ok("file upload motd " + sh.file("new.ftl", "now ${greeting!}\n") + " --application web")
 	sh.ok("change wait --host web1")
 	stop()
-	list, audit := sh.ok("change list --host web1 --since yesterday"), sh.ok("log audit --host web1 --since yesterday")
+	list := sh.ok("change list --host web1 --since yesterday")
+	audit := sh.ok("log audit --host web1 --since yesterday")
 	for _, want := range []string{"created environments/Dev/hosts/web1/applications/web", "updated settings: greeting", "updated environments/Dev/settings: greeting", "applications/web/files/motd/content"} {
 		if got := strings.Map(letters, list); !strings.Contains(got, strings.Map(letters, want)) || !strings.Contains(got, "admin") {
 			t.Errorf("the changes lack %q:\n%s", want, list)
@@ -45,8 +46,10 @@ func TestChangesOfAHostShowUserAndCause(t *testing.T) {
 	for id := range strings.FieldsSeq(sh.ok("group invitation list -o name")) {
 		sh.ok("group invitation confirm " + id)
 	}
-	sh.env["MUSTER_USER"], sh.env["MUSTER_PASSWORD_FILE"] = "anna", pw
-	list, audit = sh.ok("change list --host web1 --all"), sh.ok("log audit --host web1")
+	sh.env["MUSTER_USER"] = "anna"
+	sh.env["MUSTER_PASSWORD_FILE"] = pw
+	list = sh.ok("change list --host web1 --all")
+	audit = sh.ok("log audit --host web1")
 	if strings.Contains(list+audit, "greeting") || !strings.Contains(strings.Map(letters, list), "createdenvironments/Dev/hosts/web1/applications/web") {
 		t.Errorf("a user of the host sees:\n%s%s", list, audit)
 	}

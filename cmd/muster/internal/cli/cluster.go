@@ -43,7 +43,9 @@ func clusterCommand() command {
 			return err
 		}}
 	create := token
-	create.use, create.short, create.example = "create", "Print a token that lets a node join", ""
+	create.use = "create"
+	create.short = "Print a token that lets a node join"
+	create.example = ""
 	token.sub = []command{create,
 		{use: "list", short: "List the join tokens; used and expired ones for a day", route: "cluster.tokens.list", list: true,
 			columns: columns("ID", "id", "USES", "uses", "USED", "used", "CREATED", "created", "EXPIRES", "expires", "REVOKED", "revoked")},
@@ -136,7 +138,8 @@ func clusterStatus(s *session) error {
 			continue
 		}
 		if best == nil || now.Leader != "" {
-			best, st = doc, now
+			best = doc
+			st = now
 		}
 		if st.Leader != "" {
 			break

@@ -28,9 +28,11 @@ func oneTimeCode(t *testing.T, secret string, at time.Time, steps int64) string 
 
 // TestCodesFromTheCommandLine turns one-time codes on, uses them, and turns them off.
 func TestCodesFromTheCommandLine(t *testing.T) {
-	sh, now := newShell(t), time.Now()
+	sh := newShell(t)
+	now := time.Now()
 	sh.db.SetClock(func() time.Time { return now }) // no code grows old between two commands
-	api, password := sh.env["MUSTER_API"], filepath.Join(sh.dir, "pw")
+	api := sh.env["MUSTER_API"]
+	password := filepath.Join(sh.dir, "pw")
 	sh.env = map[string]string{"XDG_CONFIG_HOME": filepath.Join(sh.dir, "config"), "MUSTER_API": api}
 	typed := func(in string, args ...string) error {
 		root := Root("dev", func(k string) string { return sh.env[k] })

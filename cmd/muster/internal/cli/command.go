@@ -347,8 +347,10 @@ func (s *session) fill(op *client.Op, args []string) error {
 	if route.Name == "" {
 		return usagef("there is none for one %s: leave out --%s", op.Level, op.Level)
 	}
-	op.Name, op.Level = route.Name, route.Level
-	op.Params, op.Query = map[string]string{}, url.Values{}
+	op.Name = route.Name
+	op.Level = route.Level
+	op.Params = map[string]string{}
+	op.Query = url.Values{}
 	path := placeholdersOf(route.Pattern)
 	for i, param := range path {
 		if at := i - len(path) + len(args); at >= 0 {
@@ -379,12 +381,15 @@ func (s *session) fill(op *client.Op, args []string) error {
 // named sets a path parameter from a flag. An organization or environment may also come from a variable or from the login.
 func (s *session) named(param string, params map[string]string) error {
 	noun := typeOfParam(param).Command.Noun
-	name, more := s.text(noun), ""
+	name := s.text(noun)
+	more := ""
 	switch param {
 	case "org":
-		name, more = s.organization(), ", set MUSTER_ORGANIZATION, or keep one with muster context set"
+		name = s.organization()
+		more = ", set MUSTER_ORGANIZATION, or keep one with muster context set"
 	case "env":
-		name, more = s.environment(params["org"]), ", set MUSTER_ENVIRONMENT, or keep one with muster context set"
+		name = s.environment(params["org"])
+		more = ", set MUSTER_ENVIRONMENT, or keep one with muster context set"
 	}
 	if name == "" {
 		return usagef("which %s? give --%s%s", noun, noun, more)
@@ -458,9 +463,12 @@ func checkArguments(cmd *cobra.Command) {
 	required, _, _ := strings.Cut(cmd.Use, "[")
 	least := len(argumentsOf(required))
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
-		words, least := words, least
+		words := words
+		least := least
 		if takesHost(cmd.Use) && cmd.Flags().Changed("query") {
-			if words, least = words[1:], least-1; len(args) > len(words) {
+			words = words[1:]
+			least = least - 1
+			if len(args) > len(words) {
 				return usagef("give HOST or -q, not both%s", see)
 			}
 		}

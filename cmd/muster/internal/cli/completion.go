@@ -111,7 +111,8 @@ func (s *session) namesBefore(op client.Op, arguments int) []string {
 // parts returns the names of the parts of an application on a host, such as services, or the files of the host's platform or distribution.
 func (s *session) parts(pattern string) (names []string) {
 	segments := strings.Split(strings.TrimSuffix(pattern, "/"), "/")
-	part, of := strings.TrimSuffix(segments[len(segments)-1], "s")+"s", segments[len(segments)-2]
+	part := strings.TrimSuffix(segments[len(segments)-1], "s") + "s"
+	of := segments[len(segments)-2]
 	owner, _ := model.TypeNamed(of)
 	name := ""
 	if of == "{app}" {

@@ -197,7 +197,8 @@ func FuzzContexts(f *testing.F) {
 // A configuration that is kept elsewhere, as people do with links, stays there.
 func TestContextsAreWrittenThroughLink(t *testing.T) {
 	dir := t.TempDir()
-	kept, path := filepath.Join(dir, "kept.yaml"), filepath.Join(dir, "muster", "contexts.yaml")
+	kept := filepath.Join(dir, "kept.yaml")
+	path := filepath.Join(dir, "muster", "contexts.yaml")
 	if err := errors.Join(os.Mkdir(filepath.Dir(path), 0o700), os.WriteFile(kept, nil, 0o600), os.Symlink("../kept.yaml", path)); err != nil {
 		t.Fatal(err)
 	}

@@ -99,17 +99,26 @@ func commandLines(file string) map[string]string {
 	nounLines(lines, "applicationkeys", "key", all+" reset")
 	nounLines(lines, "hostgroups", "host group", all)
 	nounLines(lines, "roles", "host role", all)
-	lines["fleet.hosts.list"], lines["fleet.drift.list"], lines["fleet.search"] = "host list app:x", "drift list", "organization search x"
-	lines["fleet.history"], lines["fleet.suggest"] = "host trend", "__complete host list app:"
-	lines["fleet.ansible"], lines["fleet.prometheus"] = "host list app:x -o ansible", "host list app:x -o prometheus"
+	lines["fleet.hosts.list"] = "host list app:x"
+	lines["fleet.drift.list"] = "drift list"
+	lines["fleet.search"] = "organization search x"
+	lines["fleet.history"] = "host trend"
+	lines["fleet.suggest"] = "__complete host list app:"
+	lines["fleet.ansible"] = "host list app:x -o ansible"
+	lines["fleet.prometheus"] = "host list app:x -o prometheus"
 	nounLines(lines, "webhooks", "notification webhook", all)
 	nounLines(lines, "notifications", "notification", all)
 	nounLines(lines, "jobs", "job", all)
-	lines["store.list@application"], lines["purchased.list@application"], lines["store.show@application"] = "application library list", "application library list", "application library show x"
+	lines["store.list@application"] = "application library list"
+	lines["purchased.list@application"] = "application library list"
+	lines["store.show@application"] = "application library show x"
 	lines["purchased.create@application"] = "application library add x"
 	lines["actions.list"] = "job actions"
-	lines["hostsessions.list"], lines["hostsessions.kill"], lines["hostsessions.recording.show"] = "host session list", "host session kill x", "host session play x"
-	lines["host.ssh.show"], lines["host.ssh.key.show"] = "ssh --stdio root@e/h", "ssh --known-hosts e/h"
+	lines["hostsessions.list"] = "host session list"
+	lines["hostsessions.kill"] = "host session kill x"
+	lines["hostsessions.recording.show"] = "host session play x"
+	lines["host.ssh.show"] = "ssh --stdio root@e/h"
+	lines["host.ssh.key.show"] = "ssh --known-hosts e/h"
 	lines["hosts.list"] += " -o json" // tables have the status, from fleet.hosts.list
 	lines["hosts.show"] += " -o json"
 	nounLines(lines, "orchestrations.handlers", "rollout orchestration handler --orchestration o", all)
@@ -159,7 +168,8 @@ func commandLines(file string) map[string]string {
 			lines[row] += " -f " + file
 		}
 	}
-	lines["purchased.show@application"], lines["purchased.update@application"] = "application library update x", "application library update x"
+	lines["purchased.show@application"] = "application library update x"
+	lines["purchased.update@application"] = "application library update x"
 	hostLines(lines, file)
 	siteLines(lines, file)
 	inventoryLines(lines)
@@ -328,7 +338,8 @@ func TestEveryOperationHasACommand(t *testing.T) {
 	sh.env = map[string]string{"MUSTER_API": server.URL + "/api", "MUSTER_USER": "u", "MUSTER_PASSWORD_FILE": sh.file("pw", "x"), "XDG_CONFIG_HOME": sh.dir,
 		"MUSTER_ORGANIZATION": "o"}
 	file := sh.file("file", "{}\n")
-	lines, without := commandLines(file), uncovered()
+	lines := commandLines(file)
+	without := uncovered()
 	seen := 0
 	for _, route := range spec.Routes() {
 		if !route.Built() {
@@ -346,10 +357,12 @@ func TestEveryOperationHasACommand(t *testing.T) {
 			continue
 		}
 		r.asked = map[string]bool{}
-		if sh.env["MUSTER_ORGANIZATION"] = "o"; route.Name == "events.list" || strings.HasPrefix(route.Name, "site.") { // of the site: no organization is named
+		sh.env["MUSTER_ORGANIZATION"] = "o"
+		if route.Name == "events.list" || strings.HasPrefix(route.Name, "site.") { // of the site: no organization is named
 			delete(sh.env, "MUSTER_ORGANIZATION")
 		}
-		if err := sh.ask(strings.TrimPrefix(line, "muster ")); !r.asked[route.Name+"@"+route.Level] {
+		err := sh.ask(strings.TrimPrefix(line, "muster "))
+		if !r.asked[route.Name+"@"+route.Level] {
 			t.Errorf("%s asks for %v, not %s@%s: %s", line, r.asked, route.Name, route.Level, err)
 		}
 		seen++
@@ -365,7 +378,8 @@ func TestEveryWriteSaysWhatItDid(t *testing.T) {
 	sh := &shell{t: t, dir: t.TempDir()}
 	sh.env = map[string]string{"MUSTER_API": server.URL + "/api", "MUSTER_USER": "u", "MUSTER_PASSWORD_FILE": sh.file("pw", "x"), "XDG_CONFIG_HOME": sh.dir,
 		"MUSTER_ORGANIZATION": "o"}
-	lines, without := commandLines(sh.file("file", "{}\n")), uncovered()
+	lines := commandLines(sh.file("file", "{}\n"))
+	without := uncovered()
 	tried := map[string]bool{}
 	for _, route := range spec.Routes() {
 		line := strings.TrimPrefix(cmp.Or(lines[route.Name+"@"+route.Level], lines[route.Name]), "muster ")

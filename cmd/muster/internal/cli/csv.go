@@ -17,7 +17,8 @@ func (p printer) printCSV(items []json.RawMessage, cols []model.Column) error {
 		rows[0] = append(rows[0], col.Title)
 	}
 	for _, item := range items {
-		doc, cells := parse(item), make([]string, len(cols))
+		doc := parse(item)
+		cells := make([]string, len(cols))
 		for i, col := range cols {
 			cells[i] = field(doc, col.Field)
 		}

@@ -41,7 +41,8 @@ func saveBundle(s *session) error {
 		line := newStatusLine(s.cmd.ErrOrStderr())
 		line.set("collecting from all nodes, with CPU profiles of " + s.text("seconds") + " s")
 		err := s.cl.Stream(s.ctx, client.Op{Name: "cluster.debug.bundle", Query: url.Values{"seconds": {s.text("seconds")}}}, nil, 0, f)
-		if line.clear(); model.CodeOf(err) == model.Unavailable {
+		line.clear()
+		if model.CodeOf(err) == model.Unavailable {
 			s.note("%s", bundleBySignal)
 		}
 		if err != nil {
@@ -57,7 +58,8 @@ func saveBundle(s *session) error {
 	}
 	var items []json.RawMessage
 	for _, n := range index.Nodes {
-		if items = append(items, model.ToJSON(n)); n.Missing {
+		items = append(items, model.ToJSON(n))
+		if n.Missing {
 			s.note("warning: %s is missing from the bundle: see its own log", n.Name)
 		}
 	}
@@ -110,7 +112,8 @@ func logLevel(s *session) error {
 	var items []json.RawMessage
 	var missing []string
 	for _, l := range levels.Items {
-		if items = append(items, model.ToJSON(l)); l.Error != "" {
+		items = append(items, model.ToJSON(l))
+		if l.Error != "" {
 			missing = append(missing, l.Node)
 		}
 	}

@@ -152,7 +152,8 @@ func (s *session) selectedCodes(verb string) (map[string][]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	codes, n := map[string][]string{}, 0
+	codes := map[string][]string{}
+	n := 0
 	for _, m := range all {
 		line := oneLine(strings.TrimSpace(fmt.Sprintf("%s  %s/%s  %s", m.Code, m.Environment, m.Name, m.Address)))
 		if m.Duplicate != "" && verb == "accept" {
@@ -160,7 +161,8 @@ func (s *session) selectedCodes(verb string) (map[string][]string, error) {
 			continue
 		}
 		s.note("  %s", line)
-		codes[m.Environment], n = append(codes[m.Environment], m.Code), n+1
+		codes[m.Environment] = append(codes[m.Environment], m.Code)
+		n = n + 1
 	}
 	if n == 0 {
 		return nil, model.Errorf(model.NotFound, "there is no pending machine to %s that matches %s", verb, query)
@@ -188,7 +190,8 @@ func (s *session) decide(route, done string, codes map[string][]string, body fun
 				return err
 			}
 			for _, m := range out.Machines {
-				if all = append(all, m); m.Host != "" {
+				all = append(all, m)
+				if m.Host != "" {
 					m.Code += " as host " + m.Host
 				}
 				s.note("%s", oneLine(fmt.Sprintf("%s: %s machine %s in environment %s", org["org"], done, m.Code, env)))

@@ -101,7 +101,8 @@ func deleteDrift(s *session) error {
 // onDriftedResource returns an operation for the arguments HOST and applications/APPLICATION/COLLECTION/NAME. The name may have
 // slashes.
 func (s *session) onDriftedResource(route string) (client.Op, error) {
-	op, parts := client.Op{Name: route}, strings.SplitN(strings.Trim(s.args[1], "/"), "/", 4)
+	op := client.Op{Name: route}
+	parts := strings.SplitN(strings.Trim(s.args[1], "/"), "/", 4)
 	if len(parts) != 4 || parts[0] != "applications" {
 		return op, usagef("a resource is named applications/APPLICATION/COLLECTION/NAME, not %q: see muster drift list", s.args[1])
 	}
@@ -222,7 +223,8 @@ func (s *session) fileDiff(host map[string]string, id string) (text string, more
 		return "", true
 	}
 	op := client.Op{Name: "host.applications.files.diff.show", Params: maps.Clone(host)}
-	op.Params["app"], op.Params["file"] = parts[1], parts[3]
+	op.Params["app"] = parts[1]
+	op.Params["file"] = parts[3]
 	var diff spec.FileDiff
 	if err := s.cl.Call(s.ctx, op, &diff); err != nil {
 		s.note("there is no diff of %s: %s", oneLine(id), oneLine(err.Error()))

@@ -35,7 +35,7 @@ func (machineFiles) Preview(_ context.Context, _ string, tasks []model.Task) ([]
 // drifts records what the agent of web1 reports about a resource of the application web.
 func (sh *shell) drifts(collection, name, expected, observed string) {
 	sh.t.Helper()
-	if err := sh.db.Update(sh.t.Context(), func(tx *state.Tx) error {
+	err := sh.db.Update(sh.t.Context(), func(tx *state.Tx) error {
 		o, err := lookup.OrganizationByName(tx, "acme")
 		if err != nil {
 			return err
@@ -49,7 +49,8 @@ func (sh *shell) drifts(collection, name, expected, observed string) {
 			return err
 		}
 		return agents.PutCompliance(tx, h.ID, model.Origin{Application: "web", Type: collection, Name: name}, json.RawMessage(expected), json.RawMessage(observed))
-	}); err != nil {
+	})
+	if err != nil {
 		sh.t.Fatal(err)
 	}
 }
@@ -128,13 +129,15 @@ func TestDriftIsReadable(t *testing.T) {
 	pw := sh.file("ray", "ray's password")
 	sh.ok("user create ray --new-password-file " + pw)
 	sh.ok("group add readonly ray --no-environment")
-	sh.env["MUSTER_USER"], sh.env["MUSTER_PASSWORD_FILE"] = "ray", pw
+	sh.env["MUSTER_USER"] = "ray"
+	sh.env["MUSTER_PASSWORD_FILE"] = pw
 	if got := sh.ok("drift list web1 --diff"); !strings.Contains(got, "content differs (+2 −1), mode") || strings.Contains(got, "third") {
 		t.Errorf("a reader sees:\n%s", got)
 	}
 
 	// Secrets are masked.
-	sh.env["MUSTER_USER"], sh.env["MUSTER_PASSWORD_FILE"] = "admin", sh.file("pw", "correct horse\n")
+	sh.env["MUSTER_PASSWORD_FILE"] = sh.file("pw", "correct horse\n")
+	sh.env["MUSTER_USER"] = "admin"
 	sh.ok("setting delete greeting")
 	sh.ok("setting create greeting -f " + sh.file("secret.yaml", "value: hunter2\nschema: {type: string, secret: true}"))
 	machine["/etc/motd"] = "hello hunter1\nsecond\n"

@@ -69,10 +69,12 @@ func driftMode(s *session) error {
 
 // setDriftRule changes the object that show reads, or the resource in it.
 func (s *session) setDriftRule(level string, show client.Op, patch map[string]any) error {
-	update, resource := client.Op{Name: level + "s.update", Params: show.Params, Body: patch}, s.text("resource")
+	update := client.Op{Name: level + "s.update", Params: show.Params, Body: patch}
+	resource := s.text("resource")
 	name, isFile := strings.CutPrefix(resource, model.TypeFiles+"/")
 	if isFile { // an update of the application ignores its files
-		update.Name, update.Level = "files.update", level
+		update.Name = "files.update"
+		update.Level = level
 		if err := s.fill(&update, []string{name}); err != nil {
 			return err
 		}
@@ -104,7 +106,8 @@ func driftLevel(s *session) (string, error) {
 
 // driftPatch returns the fields that the command line sets.
 func (s *session) driftPatch() (map[string]any, error) {
-	patch, flags := map[string]any{}, s.cmd.Flags()
+	patch := map[string]any{}
+	flags := s.cmd.Flags()
 	if len(s.args) > 0 {
 		switch mode := model.DriftMode(s.args[0]); mode {
 		case "inherit":
@@ -260,7 +263,8 @@ func (s *session) confirmPauses(org string, hosts []string) error {
 			}
 		}
 	}
-	if unconfirmed = append(unconfirmed, hosts...); len(unconfirmed) > 0 {
+	unconfirmed = append(unconfirmed, hosts...)
+	if len(unconfirmed) > 0 {
 		s.note("warning: no confirmation of the pause from %d of the agents, which may still correct what is enforced: %.2000s",
 			len(unconfirmed), oneLine(strings.Join(unconfirmed, ", ")))
 		s.note("  before you work on such a machine, run there: muster-agent pause --for %s", s.text("for"))

@@ -24,12 +24,14 @@ at the top. If the object has changed on the server, nothing is done, the exit s
 
 // edit changes an object in an editor, until the server accepts it or the text is unchanged.
 func (n noun) edit(s *session) error {
-	show, update := client.Op{Name: n.Route + ".show"}, client.Op{Name: n.Route + ".update"}
+	show := client.Op{Name: n.Route + ".show"}
+	update := client.Op{Name: n.Route + ".update"}
 	if err := cmp.Or(n.fill(s, &show, s.args), n.fill(s, &update, s.args)); err != nil {
 		return err
 	}
 	if n.Name == "application" {
-		show.Query, update.Query = withParam(show.Query, "contents"), withParam(update.Query, "parts")
+		show.Query = withParam(show.Query, "contents")
+		update.Query = withParam(update.Query, "parts")
 	}
 	var doc json.RawMessage
 	tag, err := s.cl.CallTagged(s.ctx, show, &doc)
@@ -81,7 +83,8 @@ func (n noun) send(s *session, op client.Op, text []byte) error {
 	if !ok {
 		return usagef("the text must be one object, with a line for each field")
 	}
-	op.Body, op.Strict = doc, true
+	op.Body = doc
+	op.Strict = true
 	return command{columns: n.Command.Columns}.print(s, op)
 }
 
@@ -116,7 +119,9 @@ func (n noun) editor(s *session, path string, text []byte, refused error) ([]byt
 		words := append(strings.Fields(editor), path)
 		cmd = exec.CommandContext(s.ctx, words[0], words[1:]...)
 	}
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = s.cmd.InOrStdin(), s.cmd.OutOrStdout(), s.cmd.ErrOrStderr()
+	cmd.Stdin = s.cmd.InOrStdin()
+	cmd.Stdout = s.cmd.OutOrStdout()
+	cmd.Stderr = s.cmd.ErrOrStderr()
 	if err := cmd.Run(); err != nil {
 		return nil, fmt.Errorf("the editor %q failed: set EDITOR to another one: %w", editor, err)
 	}

@@ -56,7 +56,8 @@ func printInstallLine(s *session, op client.Op) error {
 	for _, w := range t.Warnings {
 		s.note("warning: %s", w)
 	}
-	text, machines := t.Token, "any number of machines"
+	text := t.Token
+	machines := "any number of machines"
 	if t.Uses > 0 {
 		machines = fmt.Sprintf("%d machine(s)", t.Uses)
 	}

@@ -44,7 +44,9 @@ func (s *session) events(opts ...client.Option) (spec.EventList, error) {
 
 // printEvents prints the events that there are, and with --follow the later ones, a line each.
 func printEvents(s *session) error {
-	after, follow, wait := s.text("after"), s.on("follow"), time.Duration(0)
+	after := s.text("after")
+	follow := s.on("follow")
+	wait := time.Duration(0)
 	if follow {
 		wait = followWait
 	}
@@ -73,7 +75,8 @@ func printEvents(s *session) error {
 			if err != nil {
 				return fmt.Errorf("printing an event: %w", err)
 			}
-			if all = append(all, doc); !follow {
+			all = append(all, doc)
+			if !follow {
 				continue
 			}
 			line := e.Cursor

@@ -85,7 +85,8 @@ func (s *session) expectedHosts(ctx context.Context, selector string) (hosts []m
 		if err := s.cl.Call(ctx, op, &page); err != nil {
 			return nil, err
 		}
-		if hosts = append(hosts, page.Items...); page.Cursor == "" {
+		hosts = append(hosts, page.Items...)
+		if page.Cursor == "" {
 			return hosts, nil
 		}
 		op.Query.Set("cursor", page.Cursor)

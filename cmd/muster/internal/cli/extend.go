@@ -25,7 +25,8 @@ func nounOf(t model.Type) noun {
 
 // extend adds the commands and flags that are specific to one type.
 func (n noun) extend(c *command) {
-	cols, name := n.Command.Columns, n.Command.Argument
+	cols := n.Command.Columns
+	name := n.Command.Argument
 	create := slices.IndexFunc(c.sub, func(sub command) bool { return sub.name() == "create" })
 	plain := func(more func(f *pflag.FlagSet)) func(f *pflag.FlagSet) {
 		return func(f *pflag.FlagSet) {
@@ -35,7 +36,9 @@ func (n noun) extend(c *command) {
 	}
 	switch n.Name {
 	case "organization":
-		c.alias, c.sub[create].waits = "org", waitsNot // a new one has no hosts
+		// A new one has no hosts.
+		c.alias = "org"
+		c.sub[create].waits = waitsNot
 		c.sub[create].flags = plain(func(f *pflag.FlagSet) {
 			f.Bool("populate", false, "create an environment, a platform, a distribution and an application, too")
 		})
@@ -46,7 +49,8 @@ func (n noun) extend(c *command) {
 	case "hostgroup":
 		c.use = "group"
 	case "environment":
-		c.alias, c.sub = "env", append(c.sub, discoveryCommand())
+		c.alias = "env"
+		c.sub = append(c.sub, discoveryCommand())
 	case "application":
 		c.alias = "app"
 		c.sub = append(c.sub, treeCommand(), collectionCommand(), libraryCommand())
@@ -72,7 +76,8 @@ func (n noun) extend(c *command) {
 		})
 		c.sub = append(c.sub, typeCommand("flavor"))
 	case "host":
-		c.alias, c.sub[create].flags = "hosts", plain(settingFlag)
+		c.sub[create].flags = plain(settingFlag)
+		c.alias = "hosts"
 		c.sub[slices.IndexFunc(c.sub, func(sub command) bool { return sub.name() == "show" })].send = showHost
 		c.sub = slices.Concat(c.sub, hostCommands(), hostActions(), patchCommands(), fleetHostCommands(), pendingCommands())
 	case "file":
@@ -84,7 +89,8 @@ func (n noun) extend(c *command) {
 	case "setting":
 		extendSetting(n, c)
 	case "group":
-		c.in, c.flags = []string{"env", "host"}, noEnvironmentFlag
+		c.in = []string{"env", "host"}
+		c.flags = noEnvironmentFlag
 		c.sub = append(groupCommands(n), c.sub[0], c.sub[1], typeCommand("invitation", "environment", "host"))
 	case "applicationkey":
 		c.sub = append(c.sub, command{use: "reset " + name, short: "Make a new token", route: "applicationkeys.reset", columns: cols})

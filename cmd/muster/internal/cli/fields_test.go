@@ -43,7 +43,8 @@ func leavesOf(t reflect.Type, above []string, readOnly bool) (all []leaf) {
 		if name == "" || name == "-" || name == "version" && f.Type.Kind() == reflect.Int {
 			continue
 		}
-		l, typ := leaf{path: append(slices.Clone(above), name), readOnly: readOnly || f.Tag.Get("readonly") != ""}, f.Type
+		l := leaf{path: append(slices.Clone(above), name), readOnly: readOnly || f.Tag.Get("readonly") != ""}
+		typ := f.Type
 		for typ.Kind() == reflect.Pointer || typ.Kind() == reflect.Slice && typ.Elem().Kind() == reflect.Struct {
 			typ = typ.Elem()
 		}
@@ -159,7 +160,8 @@ type fieldProbe struct {
 func (p *fieldProbe) tryFields(o *folder.Object) {
 	original := o.Doc
 	for _, l := range leavesOf(reflect.TypeOf(o.Type.New()).Elem(), nil, false) {
-		name, last := o.Type.Title+" "+strings.Join(l.path, "."), l.path[len(l.path)-1]
+		name := o.Type.Title + " " + strings.Join(l.path, ".")
+		last := l.path[len(l.path)-1]
 		for _, value := range l.values {
 			doc, _ := parse(model.ToJSON(original)).(map[string]any)
 			item := at(doc, l.path)
@@ -189,7 +191,8 @@ func (p *fieldProbe) tryFields(o *folder.Object) {
 }
 
 func (p *fieldProbe) folderNotices(o *folder.Object) bool {
-	local, server := p.local.Only(o.Path()), p.server.Only(o.Path())
+	local := p.local.Only(o.Path())
+	server := p.server.Only(o.Path())
 	warnings, err := folder.Check(local, server)
 	return err != nil || warnings != nil || folder.Compare(local, server) != nil
 }
@@ -198,7 +201,8 @@ func (p *fieldProbe) folderNotices(o *folder.Object) bool {
 func (p *fieldProbe) updateNotices(o *folder.Object, doc map[string]any, path []string, value any) bool {
 	op := client.Op{Name: o.Type.Route + ".update", Params: map[string]string{"org": "acme"}, Body: map[string]any{path[0]: doc[path[0]]}}
 	if o.Type.Single {
-		op.Name, op.Body = o.Type.Route+".set", doc
+		op.Name = o.Type.Route + ".set"
+		op.Body = doc
 	}
 	for parts := strings.Split(o.Path(), "/"); len(parts) > 1; parts = parts[2:] {
 		all := model.Types()
@@ -226,14 +230,17 @@ func TestTypedUpdateEmptiesFields(t *testing.T) {
 		t.Fatal(err)
 	}
 	host, err := cl.GetHost(t.Context(), "acme", "Dev", "web1")
-	if host.Labels, host.Drift = nil, ""; err == nil {
+	host.Labels = nil
+	host.Drift = ""
+	if err == nil {
 		host, err = cl.UpdateHost(t.Context(), "acme", "Dev", "web1", host, client.Strict())
 	}
 	if err != nil || len(host.Labels) > 0 || host.Drift != "" {
 		t.Errorf("%+v, %v", host, err)
 	}
 	file, err := cl.GetApplicationFile(t.Context(), "acme", "web", "motd")
-	if file.Owner = ""; err == nil {
+	file.Owner = ""
+	if err == nil {
 		file, err = cl.UpdateApplicationFile(t.Context(), "acme", "web", "motd", file, client.Strict())
 	}
 	if err != nil || file.Owner != "" || file.Mode != "644" {

@@ -44,7 +44,8 @@ func TestTreeSurvivesCloneExportImportAndApply(t *testing.T) {
 	if _, errs, code := sh.run("application tree upload t " + sh.file("bad.tar", "no archive") + " --application site"); code == exitDone || !strings.Contains(errs, "not a complete tar") {
 		t.Errorf("upload of a string: %d %s", code, errs)
 	}
-	dir, file := filepath.Join(sh.dir, "export"), filepath.Join(sh.dir, "acme.tar.zst")
+	dir := filepath.Join(sh.dir, "export")
+	file := filepath.Join(sh.dir, "acme.tar.zst")
 	sh.ok("application clone site twin")
 	sh.ok("export " + dir)
 	sh.ok("diff " + dir + " --detailed-exitcode")
@@ -75,14 +76,16 @@ func TestManyFilesAreImportedAndExported(t *testing.T) {
 
 func importAndExportFiles(t *testing.T, n int) {
 	sh := newShell(t)
-	doc, files := model.Application{Name: "many"}, fstest.MapFS{"definition.json": {Data: []byte(`{"name":"big"}`)}}
+	doc := model.Application{Name: "many"}
+	files := fstest.MapFS{"definition.json": {Data: []byte(`{"name":"big"}`)}}
 	for i := range n {
 		name := fmt.Sprint("f", i)
 		doc.Files = append(doc.Files, model.File{Name: name, Path: "/srv/" + name})
 		files["applications/many/files/"+name] = &fstest.MapFile{Data: []byte(name)}
 	}
 	files["applications/many/definition.json"] = &fstest.MapFile{Data: model.ToJSON(doc)}
-	dir, file := sh.folder("big", files), filepath.Join(sh.dir, "big.tar.zst")
+	dir := sh.folder("big", files)
+	file := filepath.Join(sh.dir, "big.tar.zst")
 	sh.ok("organization import " + dir)
 	sh.ok("organization export big -f " + file)
 	sh.ok("organization import " + file + " --name copy")

@@ -44,7 +44,8 @@ func watchFlags(cmd *cobra.Command) {
 		if _, list := f.Value.(pflag.SliceValue); list || f.NoOptDefVal != "" { // the help depends on the types of these
 			return
 		}
-		if f.Value = (&watchedValue{Value: f.Value}); f.DefValue == "0s" {
+		f.Value = (&watchedValue{Value: f.Value})
+		if f.DefValue == "0s" {
 			f.DefValue = "0" // the help leaves this default out
 		}
 	}

@@ -53,7 +53,8 @@ type flagProbe struct {
 func (p *flagProbe) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	body, _ := io.ReadAll(r.Body)
 	route, _, _, _ := p.match.Match(r.Method, strings.FieldsFunc(strings.TrimPrefix(r.URL.Path, "/api"), func(c rune) bool { return c == '/' }))
-	query, params := r.URL.Query(), route.Params()
+	query := r.URL.Query()
+	params := route.Params()
 	maps.DeleteFunc(query, func(name string, _ []string) bool {
 		return !slices.ContainsFunc(params, func(p spec.Param) bool { return p.Name == name })
 	})
@@ -77,7 +78,9 @@ func (p *flagProbe) run(cmd *cobra.Command, usual []string, args ...string) (req
 	ctx, cancel := context.WithCancel(p.t.Context())
 	defer cancel()
 	p.mu.Lock()
-	p.requests, p.usual, p.stop = []string{}, usual, cancel
+	p.requests = []string{}
+	p.usual = usual
+	p.stop = cancel
 	p.mu.Unlock()
 	var out strings.Builder
 	p.root.SetArgs(args)
@@ -99,15 +102,18 @@ func resetFlag(f *pflag.Flag) {
 	f.Changed = false
 	value := f.Value
 	if w, ok := value.(*watchedValue); ok {
-		value, f.Value = w.Value, &watchedValue{Value: w.Value}
+		value = w.Value
+		f.Value = &watchedValue{Value: w.Value}
 	}
 	switch v := value.(type) {
 	case pflag.SliceValue:
-		_, f.Value = v.Replace(nil), value
+		_ = v.Replace(nil)
+		f.Value = value
 	case *queryValue:
 		*v = ""
 	default:
-		if _ = v.Set(f.DefValue); f.NoOptDefVal != "" {
+		_ = v.Set(f.DefValue)
+		if f.NoOptDefVal != "" {
 			f.Value = value
 		}
 	}
@@ -119,12 +125,14 @@ func probeLines(root *cobra.Command, file string) (lines [][]string) {
 	for _, line := range slices.Compact(slices.Sorted(maps.Values(commandLines(file)))) {
 		args := strings.Fields(strings.TrimPrefix(line, "muster "))
 		if cmd, rest, err := root.Find(args); err == nil && cmd.Runnable() && cmd != root && (len(rest) == 0 || !cmd.HasSubCommands() || rest[0][0] == '-') {
-			covered[cmd], lines = true, append(lines, args)
+			covered[cmd] = true
+			lines = append(lines, args)
 		}
 	}
 	for queue := slices.Clone(root.Commands()); len(queue) > 0; queue = queue[1:] {
 		cmd := queue[0]
-		if queue = append(queue, cmd.Commands()...); covered[cmd] || cmd.ValidArgsFunction == nil || cmd.Name() == "help" {
+		queue = append(queue, cmd.Commands()...)
+		if covered[cmd] || cmd.ValidArgsFunction == nil || cmd.Name() == "help" {
 			continue
 		}
 		required, _, _ := strings.Cut(cmd.Use, "[")
@@ -172,7 +180,9 @@ func TestEveryFlagHasAnEffect(t *testing.T) {
 	sh.env = map[string]string{"MUSTER_API": server.URL + "/api", "MUSTER_USER": "u", "MUSTER_PASSWORD_FILE": sh.file("pw", "x"), "XDG_CONFIG_HOME": sh.dir,
 		"MUSTER_ORGANIZATION": "o", "EDITOR": "echo 'description: y' >>"}
 	p.root = Root("dev", func(k string) string { return sh.env[k] })
-	exempt, seen, tried := flagsThatNeedData(), map[string]bool{}, 0
+	exempt := flagsThatNeedData()
+	seen := map[string]bool{}
+	tried := 0
 	for _, line := range probeLines(p.root, sh.file("file", "{}\n")) {
 		cmd, _, _ := p.root.Find(line)
 		usual, output := p.run(cmd, nil, line...)
@@ -182,7 +192,8 @@ func TestEveryFlagHasAnEffect(t *testing.T) {
 			t.Logf("muster %s fails, so only empty and repeated values are judged", strings.Join(line, " "))
 		}
 		cmd.Flags().VisitAll(func(f *pflag.Flag) {
-			name, key := "--"+f.Name, path+" --"+f.Name
+			name := "--" + f.Name
+			key := path + " --" + f.Name
 			if exempt[f.Name]+exempt[key] != "" || slices.Contains(line, name) || slices.Contains(line, "-"+f.Shorthand) || seen[key] && f.Value.Type() != "bool" {
 				return
 			}

@@ -69,7 +69,8 @@ func documentsOf[T any](values []T) []json.RawMessage {
 }
 
 func listHosts(s *session) error {
-	given, forTool := s.cmd.Flags().Changed, s.form == formAnsible || s.form == formPrometheus
+	given := s.cmd.Flags().Changed
+	forTool := s.form == formAnsible || s.form == formPrometheus
 	switch {
 	case given("port") && s.form != formPrometheus:
 		return usagef("--port needs -o prometheus")
@@ -207,7 +208,8 @@ func (s *session) readDrift(op client.Op, by string) (model.DriftList, error) {
 		if err := s.cl.Call(s.ctx, op, &page); err != nil {
 			return page, err
 		}
-		if groups = append(groups, page.Items...); page.Cursor == "" {
+		groups = append(groups, page.Items...)
+		if page.Cursor == "" {
 			page.Items = groups
 			return page, nil
 		}

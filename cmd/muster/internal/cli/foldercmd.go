@@ -122,11 +122,13 @@ func (s *session) readFolder(dir string) (*folder.Tree, error) {
 	if err != nil {
 		return nil, err
 	}
-	org, variable := s.text("organization"), s.env("MUSTER_ORGANIZATION")
+	org := s.text("organization")
+	variable := s.env("MUSTER_ORGANIZATION")
 	if org == "" && variable != "" && tree.Organization != "" && variable != tree.Organization {
 		return nil, usagef("which organization? %s is of %q, and MUSTER_ORGANIZATION says %q: give --organization", dir, tree.Organization, variable)
 	}
-	if org = cmp.Or(org, tree.Organization, s.organization()); org == "" {
+	org = cmp.Or(org, tree.Organization, s.organization())
+	if org == "" {
 		return nil, usagef("which organization? %s names none: give --organization or set MUSTER_ORGANIZATION", dir)
 	}
 	if org != tree.Organization {
@@ -184,7 +186,8 @@ func (s *session) compareWithServer(local *folder.Tree) (c comparison, err error
 		return c, usageError(err)
 	}
 	s.noteWarnings(warnings)
-	c.missing, c.newOrganization = folder.MissingSecrets(c.local, server), server == nil
+	c.missing = folder.MissingSecrets(c.local, server)
+	c.newOrganization = server == nil
 	if local.Site == "" {
 		c.all = folder.Compare(local, server)
 	} else if c.site, err = s.compareSite(local, server); err == nil {
@@ -290,7 +293,8 @@ func (s *session) noteMissing(secrets []string) {
 func diffFolder(s *session) error {
 	c, err := s.compare(s.args[0])
 	if err == nil {
-		if s.noteMissing(c.missing); s.form == formMarkdown {
+		s.noteMissing(c.missing)
+		if s.form == formMarkdown {
 			err = s.printMarkdown(c)
 		} else {
 			err = s.printDifferences(c.all)
@@ -349,10 +353,12 @@ func (s *session) apply(org string, all []folder.Difference) error {
 	if s.on("dry-run") {
 		return s.tryApply(org, all)
 	}
-	line, n := newStatusLine(s.cmd.ErrOrStderr()), 0
+	line := newStatusLine(s.cmd.ErrOrStderr())
+	n := 0
 	line.set("trying each step")
 	err := folder.Try(s.ctx, s.cl, org, all, s.on("prune"), nil)
-	if line.clear(); err != nil {
+	line.clear()
+	if err != nil {
 		return fmt.Errorf("%w; nothing was done", err)
 	}
 	done, err := folder.Apply(s.ctx, s.cl, org, all, folder.ApplyOptions{Prune: s.on("prune"), Between: s.paceWrites(org, &line), Before: func(d *folder.Difference) {

@@ -44,7 +44,8 @@ func (sh *shell) fill() *shell {
 func TestFolderRoundTrip(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).fill()
-	a, b := filepath.Join(sh.dir, "a"), filepath.Join(sh.dir, "b")
+	a := filepath.Join(sh.dir, "a")
+	b := filepath.Join(sh.dir, "b")
 	_, errs, code := sh.run("export " + a)
 	if code != exitDone || !strings.Contains(errs, "secret left out: environments/Dev settings/word") || !strings.Contains(errs, "webhooks/hook token") {
 		t.Fatalf("export: %d %s", code, errs)
@@ -268,7 +269,8 @@ func TestApplyConflict(t *testing.T) {
 func TestFolderWithSecretDefault(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
-	dir, out := filepath.Join(sh.dir, "vault"), filepath.Join(sh.dir, "out")
+	dir := filepath.Join(sh.dir, "vault")
+	out := filepath.Join(sh.dir, "out")
 	doc := filepath.Join(dir, "applications/vault/definition.json")
 	if err := os.MkdirAll(filepath.Dir(doc), 0o755); err != nil {
 		t.Fatal(err)

@@ -251,7 +251,8 @@ func (s *session) changedGates(g model.Gates) (_ model.Gates, changed bool, err 
 	} else if text != "" {
 		return g, false, usagef("--approval-above is %q: give a number of hosts, or none", text)
 	}
-	if g.MaxHosts = cmp.Or(s.text("max-hosts"), g.MaxHosts); g.MaxHosts == none {
+	g.MaxHosts = cmp.Or(s.text("max-hosts"), g.MaxHosts)
+	if g.MaxHosts == none {
 		g.MaxHosts = ""
 	}
 	if windows, _ := s.cmd.Flags().GetStringArray("window"); slices.Equal(windows, []string{none}) { // the flag is there
@@ -293,7 +294,9 @@ func environmentDefaults(s *session) error {
 		}
 	}
 	if len(body) > 0 {
-		op.Name, op.Body, env = "environments.update", body, model.Environment{}
+		op.Name = "environments.update"
+		op.Body = body
+		env = model.Environment{}
 		if err := s.cl.Call(s.ctx, op, &env); err != nil {
 			return err
 		}

@@ -34,9 +34,11 @@ The exit status is 0 if the node is ready, 1 if it is not, and 69 if it does not
 
 // probeHealth probes the first node that responds.
 func probeHealth(s *session) error {
-	path, state := "/readyz", "ready"
+	path := "/readyz"
+	state := "ready"
 	if s.on("live") {
-		path, state = "/livez", "live"
+		path = "/livez"
+		state = "live"
 	}
 	var errs []error
 	for _, root := range s.nodes() {

@@ -74,7 +74,8 @@ func runHostCommand(s *session) error {
 	}
 	s.namedRollout = true
 	f := s.newOutputFollower(op.Params["org"], ro.ID)
-	f.stream, f.waitsForOffline = s.on("stream") || ro.Hosts == 1, s.on("wait")
+	f.stream = s.on("stream") || ro.Hosts == 1
+	f.waitsForOffline = s.on("wait")
 	if ro.Hosts > 1 && s.tabular() {
 		s.note("rollout %s: %s on %d hosts", ro.ID, oneLine(ro.Description), ro.Hosts)
 	}
@@ -89,14 +90,19 @@ func runHostCommand(s *session) error {
 
 // readHostCommand reads a command from the flags and from the words after --. It returns the words before.
 func (s *session) readHostCommand(c *model.HostCommand) (hosts []string, err error) {
-	hosts, c.As, c.Limit, c.Expires = s.args, s.text("as"), s.text("limit"), s.text("expires")
+	hosts = s.args
+	c.As = s.text("as")
+	c.Limit = s.text("limit")
+	c.Expires = s.text("expires")
 	if dash := s.cmd.ArgsLenAtDash(); dash >= 0 {
-		hosts, c.Argv = s.args[:dash], s.args[dash:]
+		hosts = s.args[:dash]
+		c.Argv = s.args[dash:]
 	}
 	switch file := s.text("script"); {
 	case file != "":
 		script, err := s.readInput(file)
-		if c.Script = string(script); err == nil && (len(script) == 0 || !utf8.Valid(script)) {
+		c.Script = string(script)
+		if err == nil && (len(script) == 0 || !utf8.Valid(script)) {
 			err = usagef("the script is empty or not UTF-8: give a text that begins with #!")
 		}
 		if err != nil {

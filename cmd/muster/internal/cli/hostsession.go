@@ -122,7 +122,8 @@ func (f *screenFilter) pass(text string) string {
 			end = len(text)
 		}
 		out.WriteString(text[:end])
-		if text = text[end:]; text == "" || unfinished.MatchString(text) {
+		text = text[end:]
+		if text == "" || unfinished.MatchString(text) {
 			f.partial = text
 			break
 		}

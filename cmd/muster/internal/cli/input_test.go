@@ -59,7 +59,8 @@ func TestNoHandlersCountsForSettingsOfHostGroups(t *testing.T) {
 	sh.ok("setting set greeting a --hostgroup G --no-handlers")
 	sh.ok("setting delete greeting --hostgroup G --no-handlers")
 	without := changes()
-	if sh.ok("setting set greeting b --hostgroup G"); without != 1 || changes() != 2 {
+	sh.ok("setting set greeting b --hostgroup G")
+	if without != 1 || changes() != 2 {
 		t.Errorf("%d changes with --no-handlers, then %d", without, changes())
 	}
 }
@@ -121,7 +122,8 @@ func TestSecretsAreMaskedUnlessAskedFor(t *testing.T) {
 		"setting origin greeting --host Dev/web1 --application web", "organization show acme -o json", "organization update acme --description d -o json",
 		"parameter list --application web", "application list -o yaml",
 	} {
-		if printed += sh.ok(line); !strings.Contains(sh.ok(line+" --show-secrets"), "planted") {
+		printed += sh.ok(line)
+		if !strings.Contains(sh.ok(line+" --show-secrets"), "planted") {
 			t.Errorf("muster %s --show-secrets lacks the secret", line)
 		}
 	}

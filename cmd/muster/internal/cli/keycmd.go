@@ -73,7 +73,9 @@ Agents get the new CA when they connect, however late, and enrollment tokens sta
 }
 
 func exportKeys(s *session) error {
-	data, path, clear := s.text("data"), s.args[0], s.on("clear")
+	data := s.text("data")
+	path := s.args[0]
+	clear := s.on("clear")
 	if clear && s.hasPassphrase() {
 		return usagef("give a passphrase or --clear, not both")
 	}
@@ -88,7 +90,8 @@ func exportKeys(s *session) error {
 	if err := s.checkNew(path); err != nil { // before asking for a passphrase
 		return err
 	}
-	if text = ring.Text(); clear {
+	text = ring.Text()
+	if clear {
 		s.note("%s is not encrypted: keep it where only you can read it, and apart from the snapshots", path)
 	} else if text, err = encryptKeys(s, ring); err != nil {
 		return err

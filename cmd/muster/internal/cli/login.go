@@ -186,7 +186,8 @@ func logIn(s *session) error {
 		all.Current = s.text("context")
 		at := login{Server: cfg.URL, User: cfg.User, Token: session.Token}
 		if old := all.Contexts[all.Current]; old.Server == at.Server {
-			at.Organization, at.Environment = old.Organization, old.Environment
+			at.Organization = old.Organization
+			at.Environment = old.Environment
 		}
 		all.Contexts[all.Current] = at
 		return nil
@@ -294,12 +295,14 @@ given, too. An empty string removes a default: --environment=.`,
 }
 
 func setContext(s *session, all *contexts, name string) error {
-	at, flags := all.Contexts[name], s.cmd.Flags()
+	at := all.Contexts[name]
+	flags := s.cmd.Flags()
 	if !flags.Changed("organization") && !flags.Changed("environment") {
 		return usagef("set what? give --organization, --environment, or both")
 	}
 	if org := s.text("organization"); flags.Changed("organization") && org != at.Organization {
-		at.Organization, at.Environment = org, ""
+		at.Organization = org
+		at.Environment = ""
 	}
 	if flags.Changed("environment") {
 		at.Environment = s.text("environment")

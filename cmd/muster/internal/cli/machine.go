@@ -122,8 +122,10 @@ func (s *session) pairs(flag string) (all []model.Property, err error) {
 // provision sets the body for creating a machine, or for using an existing one.
 func provision(s *session, op *client.Op) error {
 	properties, err := s.pairs("property")
-	if op.Body = map[string]any{}; len(properties) > 0 {
-		op.Name, op.Body = "host.instance.properties.set", properties
+	op.Body = map[string]any{}
+	if len(properties) > 0 {
+		op.Name = "host.instance.properties.set"
+		op.Body = properties
 	}
 	return err
 }

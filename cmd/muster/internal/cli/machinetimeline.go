@@ -23,7 +23,8 @@ func (t *machineSteps) next(ctx context.Context) ([]model.MachineEntry, error) {
 	if err != nil {
 		return nil, err
 	}
-	changed, seen := []model.MachineEntry{}, map[int]model.MachineEntry{}
+	changed := []model.MachineEntry{}
+	seen := map[int]model.MachineEntry{}
 	for _, e := range all {
 		old := t.seen[e.Number]
 		if old.Result != e.Result || old.Attempt != e.Attempt || e.Result == model.StepRunning && old.Text != e.Text {

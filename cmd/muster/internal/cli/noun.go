@@ -61,7 +61,9 @@ func (n noun) has(verb string) bool { return routeNamed(n.Route+"."+verb, "").Bu
 
 // verbs returns the subcommands that are the same for all types.
 func (n noun) verbs() []command {
-	name, cols, waits := n.Command.Argument, n.Command.Columns, waitsNot
+	name := n.Command.Argument
+	cols := n.Command.Columns
+	waits := waitsNot
 	if n.Command.Waits {
 		waits = waitsForAll
 	}
@@ -93,7 +95,8 @@ func (n noun) verbs() []command {
 		if !n.has(c.name()) {
 			continue
 		}
-		c.route, c.level = n.Route+"."+c.name(), n.level
+		c.route = n.Route + "." + c.name()
+		c.level = n.level
 		kept = append(kept, c)
 	}
 	if n.has("show") && n.has("update") && routeNamed(n.Route+".show", "").Response == routeNamed(n.Route+".update", "").Body {
@@ -112,7 +115,8 @@ func (n noun) words() (one, many string) {
 		"enroll-token": "enrollment token", "git": "Git repository", "hostgroup": "host group", "key": "application key", "machine": "operation",
 		"notification": "channel",
 	}[n.Command.Noun], n.Command.Noun)
-	one, many = "a "+word, word+"s"
+	one = "a " + word
+	many = word + "s"
 	if strings.ContainsAny(word[:1], "aeio") {
 		one = "an " + word
 	}
@@ -167,7 +171,8 @@ func (n noun) write(verb string) func(s *session) error {
 			doc[n.NameField] = s.args[0]
 		}
 		path := s.args
-		if name, _ := doc[n.NameField].(string); len(path) == 0 {
+		name, _ := doc[n.NameField].(string)
+		if len(path) == 0 {
 			path = []string{name}
 		}
 		if path[0] == "" {

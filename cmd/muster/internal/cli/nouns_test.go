@@ -66,9 +66,11 @@ func endChange(tx *state.Tx, id, fail string) error {
 		return nil
 	}
 	for i := range ch.Tasks {
-		ch.Tasks[i].Status, ch.Tasks[i].Error = model.TaskOK, ""
+		ch.Tasks[i].Status = model.TaskOK
+		ch.Tasks[i].Error = ""
 		if fail != "" {
-			ch.Tasks[i].Status, ch.Tasks[i].Error = model.TaskError, fail
+			ch.Tasks[i].Status = model.TaskError
+			ch.Tasks[i].Error = fail
 		}
 	}
 	ch.Done = true
@@ -125,7 +127,8 @@ func TestNounsFromTheCommandLine(t *testing.T) {
 func TestOutputCanBeCreated(t *testing.T) {
 	sh := newShell(t).seed()
 	var fromJSON, fromYAML any
-	j, y := sh.ok("application show web -o json"), sh.ok("application show web -o yaml")
+	j := sh.ok("application show web -o json")
+	y := sh.ok("application show web -o yaml")
 	if err := json.Unmarshal([]byte(j), &fromJSON); err != nil {
 		t.Fatalf("JSON: %v\n%s", err, j)
 	}
@@ -171,7 +174,8 @@ func TestWaitAndExitCodes(t *testing.T) {
 	if got := sh.ok("change show " + num + " --host web1"); !strings.Contains(got, "ERROR") || !strings.Contains(got, "no such user") {
 		t.Errorf("the failed change: %s", got)
 	}
-	if _, _, code = sh.run("change wait --after 0 --host web1"); code != exitTasksFailed {
+	_, _, code = sh.run("change wait --after 0 --host web1")
+	if code != exitTasksFailed {
 		t.Errorf("waiting for what failed already: exit %d", code)
 	}
 	sh.ok("change wait --host web1") // nothing is pending, and earlier failures are not this wait's
@@ -182,7 +186,8 @@ func TestWaitAndExitCodes(t *testing.T) {
 	if got := sh.ok("change list --all --host web1"); !strings.Contains(got, "ERROR") || !strings.Contains(got, "OK") {
 		t.Errorf("changes: %s", got)
 	}
-	if _, errs, code = sh.run("host reapply web1 web motd --wait --timeout 50ms"); code != exitWaitOver || !strings.Contains(errs, "50ms") {
+	_, errs, code = sh.run("host reapply web1 web motd --wait --timeout 50ms")
+	if code != exitWaitOver || !strings.Contains(errs, "50ms") {
 		t.Errorf("a wait that runs out: exit %d, %s", code, errs)
 	}
 	for _, c := range []struct {
@@ -266,9 +271,11 @@ func TestConcurrentGroupChangesAreAllKept(t *testing.T) {
 		sh.ok(fmt.Sprintf("group add users user%d", i))
 	}
 	for i := range 10 {
-		name, verb := fmt.Sprintf("user%d", i), "remove"
+		name := fmt.Sprintf("user%d", i)
+		verb := "remove"
 		if i >= 5 {
-			verb, want = "add", append(want, name)
+			verb = "add"
+			want = append(want, name)
 		}
 		jobs.Go(func() {
 			if _, errs, code := sh.run("group " + verb + " users " + name); code != exitDone {

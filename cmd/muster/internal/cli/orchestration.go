@@ -21,10 +21,13 @@ const runTimeout = 24 * time.Hour
 
 // runCommands returns the subcommands that start, show and control the runs of an orchestration or a pipeline.
 func (n noun) runCommands() []command {
-	name, one := n.Command.Argument, n.Command.Noun
+	name := n.Command.Argument
+	one := n.Command.Noun
 	prefix := "  muster rollout " + one
 	waiting := func(c command) command {
-		c.waits, c.timeout, c.waitHelp = waitsItself, runTimeout, "follow the run step by step until it ends or stops"
+		c.waits = waitsItself
+		c.timeout = runTimeout
+		c.waitHelp = "follow the run step by step until it ends or stops"
 		return c
 	}
 	control := func(verb, route, short string) command {
@@ -66,7 +69,9 @@ func (s *session) onHostOfFlag(op *client.Op, route string) error {
 		return nil
 	}
 	h, err := s.findHost(s.text("host"))
-	op.Name, op.Params["env"], op.Params["host"] = route, h.Environment, h.Host
+	op.Name = route
+	op.Params["env"] = h.Environment
+	op.Params["host"] = h.Host
 	return err
 }
 
@@ -94,7 +99,8 @@ func (n noun) refreshPatchedHosts(s *session, org, only string) error {
 	steps := []model.Step{{Orchestration: s.args[0]}}
 	if n.Name == "pipeline" {
 		p, err := s.cl.GetPipeline(s.ctx, org, s.args[0], client.WithObfuscate(true))
-		if steps = nil; err != nil {
+		steps = nil
+		if err != nil {
 			return nil // the request for the run has the better error
 		}
 		for _, stage := range p.Stages {
@@ -108,7 +114,8 @@ func (n noun) refreshPatchedHosts(s *session, org, only string) error {
 			continue
 		}
 		if len(step.Hostgroups) > 0 {
-			o.Query, o.Hostgroups = "", step.Hostgroups
+			o.Query = ""
+			o.Hostgroups = step.Hostgroups
 		}
 		if o.Query != "" {
 			selectors = append(selectors, "("+o.Query+")")
@@ -125,7 +132,8 @@ func (n noun) refreshPatchedHosts(s *session, org, only string) error {
 
 // runOp returns an operation on the run in the arguments, or on the newest.
 func (n noun) runOp(s *session, verb string) (client.Op, error) {
-	op, args := client.Op{Name: n.Route + ".contexts." + verb}, s.args
+	op := client.Op{Name: n.Route + ".contexts." + verb}
+	args := s.args
 	if len(args) == 1 {
 		list := client.Op{Name: n.Route + ".contexts.list"}
 		if err := s.fill(&list, args); err != nil {

@@ -51,7 +51,8 @@ func TestSiteHasOrchestrationsAndPipelinesAsAWhole(t *testing.T) {
 		e.edit("muster.yaml", edit[0], edit[1])
 		e.expect("diff --detailed-exitcode "+e.folder, exitDifferences, "")
 		e.ok("apply -f " + e.folder)
-		if e.unchanged(); !strings.Contains(before, edit[2]) || strings.Contains(shown(), edit[2]) {
+		e.unchanged()
+		if !strings.Contains(before, edit[2]) || strings.Contains(shown(), edit[2]) {
 			t.Errorf("%s was not removed: %s", edit[2], shown())
 		}
 	}

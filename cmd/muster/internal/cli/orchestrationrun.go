@@ -50,7 +50,8 @@ func (s runStep) String() string {
 // hostSteps returns the operations of all hosts of a run. prefix names its step in a pipeline.
 func hostSteps(prefix string, run runDocument) (steps []runStep) {
 	for _, h := range run.HostQueues {
-		where, explained := prefix+h.CanonicalName, false
+		where := prefix + h.CanonicalName
+		explained := false
 		for i, op := range h.Operations {
 			steps = append(steps, runStep{where, fmt.Sprintf("%d/%d %s", i+1, len(h.Operations), op.Title), op.Progress, run.UUID, h.CanonicalName})
 			explained = explained || op.State == h.State && op.Error+op.Reason != ""
@@ -125,7 +126,8 @@ func (f *runFollower) fetch(ctx context.Context) (runDocument, []runStep, error)
 			if err != nil {
 				return run, nil, err
 			}
-			where, title := stage.Name+"/"+step.Name, "orchestration "+step.Orchestration
+			where := stage.Name + "/" + step.Name
+			title := "orchestration " + step.Orchestration
 			if step.Webhook != "" {
 				title = "webhook " + step.Webhook
 			}
@@ -154,7 +156,8 @@ func (f *runFollower) runOfStep(ctx context.Context, step model.StepContext) (ru
 // follow prints each step when it ends, until the run ends or stops, and returns the outcome as an error. While no node responds or
 // leads, it tries again.
 func (f *runFollower) follow() error {
-	f.succeeded, f.printed = map[string]runDocument{}, map[string]bool{}
+	f.succeeded = map[string]runDocument{}
+	f.printed = map[string]bool{}
 	return f.s.waitShownBy(f.command("runs"), func(ctx context.Context) error {
 		line := newStatusLine(f.s.cmd.ErrOrStderr())
 		defer line.clear()
@@ -181,7 +184,8 @@ func (f *runFollower) follow() error {
 
 // printProgress prints once each step that has ended, and why the run waits if that lasts. It returns what is under way.
 func (f *runFollower) printProgress(ctx context.Context, run runDocument, steps []runStep) (now string) {
-	running, waits := "", ""
+	running := ""
+	waits := ""
 	if run.Reason != "" || run.Status == model.RunPaused {
 		waits = oneLine(f.summary(run))
 	}
@@ -196,13 +200,15 @@ func (f *runFollower) printProgress(ctx context.Context, run runDocument, steps 
 		case step.rollout != "" && step.Started == "", f.printed[key]: // the line of a host says why its operations did not begin
 		default:
 			f.printed[key] = true
-			if f.s.note("%s", step); step.State == model.RolloutFailed && step.rollout != "" {
+			f.s.note("%s", step)
+			if step.State == model.RolloutFailed && step.rollout != "" {
 				f.noteOutput(ctx, step)
 			}
 		}
 	}
 	if waits != f.waits {
-		f.waits, f.waitsSince = waits, time.Now()
+		f.waits = waits
+		f.waitsSince = time.Now()
 	} else if waits != "" && !f.printed[waits] && time.Since(f.waitsSince) > shortWait {
 		f.printed[waits] = true
 		f.s.note("%s", waits)
@@ -240,7 +246,8 @@ func (f *runFollower) noteEnd(run runDocument) {
 
 // finish prints the end of a run, and returns its outcome as an error.
 func (f *runFollower) finish(run runDocument) error {
-	if f.noteEnd(run); !f.s.tabular() {
+	f.noteEnd(run)
+	if !f.s.tabular() {
 		if err := f.s.printOne(run.raw, runColumns()); err != nil {
 			return err
 		}

@@ -35,7 +35,8 @@ it is complete and checked. This needs an administrator of the organization.`,
 }
 
 func exportOrganization(s *session) (err error) {
-	path, seal := s.text("file"), spec.ExportRequest{Recipients: s.list("recipient")}
+	path := s.text("file")
+	seal := spec.ExportRequest{Recipients: s.list("recipient")}
 	if path == "" {
 		return usagef("name the file: --file")
 	}
@@ -116,7 +117,10 @@ func (s *session) openArchive(path string) (f *os.File, closeFile func(), err er
 		if f, err = os.CreateTemp("", "muster-import-*"); err != nil { // mode 0600
 			return nil, nil, fmt.Errorf("packing the folder: %w", err)
 		}
-		closeFile = func() { _, _ = f.Close(), os.Remove(f.Name()) }
+		closeFile = func() {
+			_ = f.Close()
+			_ = os.Remove(f.Name())
+		}
 		if err := tree.Pack(f); err != nil {
 			closeFile()
 			return nil, nil, fmt.Errorf("packing the folder: %w", err)
@@ -146,7 +150,9 @@ cannot be decrypted, are listed, and must be set again. This needs an administra
 }
 
 func importOrganization(s *session) (err error) {
-	passphrase, identity, key := s.text("passphrase-file"), s.text("identity-file"), ""
+	passphrase := s.text("passphrase-file")
+	identity := s.text("identity-file")
+	key := ""
 	if passphrase != "" && identity != "" {
 		return usagef("give --passphrase-file or --identity-file, not both")
 	}
@@ -201,7 +207,8 @@ func (s *session) notePaused(paths []string) {
 // identityOf returns the key in a file of age-keygen, without the comments.
 func identityOf(text string) string {
 	for line := range strings.Lines(text) {
-		if line = strings.TrimSpace(line); strings.HasPrefix(line, "AGE-SECRET-KEY-") {
+		line = strings.TrimSpace(line)
+		if strings.HasPrefix(line, "AGE-SECRET-KEY-") {
 			return line
 		}
 	}

@@ -78,7 +78,8 @@ func TestOrganizationFileIsAFolder(t *testing.T) {
 	t.Parallel()
 	const pass = "a passphrase of some length"
 	sh := newShell(t).fill()
-	file, dir := filepath.Join(sh.dir, "acme.muster"), filepath.Join(sh.dir, "acme")
+	file := filepath.Join(sh.dir, "acme.muster")
+	dir := filepath.Join(sh.dir, "acme")
 	sh.ok("application lock web")
 	sh.ok("organization export acme --file " + file + " --passphrase-file " + sh.file("pass", pass))
 	names := namesIn(t, file)

@@ -80,7 +80,8 @@ func (p printer) printList(items []json.RawMessage, cols []model.Column) error {
 		rows[0] = append(rows[0], col.Title)
 	}
 	for _, it := range items {
-		doc, cells := parse(it), make([]string, len(cols))
+		doc := parse(it)
+		cells := make([]string, len(cols))
 		for i, col := range cols {
 			cells[i] = oneLine(readableTime(field(doc, col.Field)))
 		}

@@ -68,7 +68,9 @@ func readPatchArguments(s *session, a *model.HostAction) {
 		a.For = s.text("reboot-timeout")
 	}
 	if a.Action == "patch" {
-		a.Security, a.Reboot, a.Restart = s.on("security"), s.text("reboot"), s.on("restart")
+		a.Security = s.on("security")
+		a.Reboot = s.text("reboot")
+		a.Restart = s.on("restart")
 	}
 }
 
@@ -91,7 +93,8 @@ func (s *session) refreshUpdates(org, q string) error {
 		status.set(fmt.Sprintf("refreshing the package index: %d of %d hosts", p.Answered, p.Hosts))
 		return p.State == model.RunOpen && p.Answered+p.Offline < p.Hosts, nil
 	})
-	if status.clear(); err != nil && !errors.Is(ctx.Err(), context.DeadlineExceeded) {
+	status.clear()
+	if err != nil && !errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		return fmt.Errorf("refresh the package indexes: %w", err)
 	}
 	var stale []string
@@ -124,7 +127,9 @@ func listUpdates(s *session, op client.Op) error {
 // withPatching adds versions, reboot and check to the columns of a rollout's hosts, if any has them. CSV has all versions of a host in
 // one cell; a table has their number.
 func (s *session) withPatching(items []json.RawMessage, cols []model.Column) ([]json.RawMessage, []model.Column, error) {
-	flat, patched, checked := make([]json.RawMessage, len(items)), false, false
+	flat := make([]json.RawMessage, len(items))
+	patched := false
+	checked := false
 	for i, item := range items {
 		var h struct {
 			model.RolloutHost
@@ -136,22 +141,27 @@ func (s *session) withPatching(items []json.RawMessage, cols []model.Column) ([]
 		}
 		var before, after []string
 		for _, p := range h.Packages {
-			if after = append(after, p.Name+"="+p.After); p.Before != "" {
+			after = append(after, p.Name+"="+p.After)
+			if p.Before != "" {
 				before = append(before, p.Name+"="+p.Before)
 			}
 			if p.Before != p.After {
 				h.Upgraded++
 			}
 		}
-		h.Before, h.After = strings.Join(before, " "), strings.Join(after, " ")
-		flat[i], patched = model.ToJSON(h), patched || h.Reboot != "" || h.After != ""
+		h.Before = strings.Join(before, " ")
+		h.After = strings.Join(after, " ")
+		flat[i] = model.ToJSON(h)
+		patched = patched || h.Reboot != "" || h.After != ""
 		checked = checked || h.Check != ""
 	}
 	switch {
 	case patched && s.form == "csv":
-		items, cols = flat, append(cols, columns("BEFORE", "Before", "AFTER", "After", "REBOOT", "reboot")...)
+		items = flat
+		cols = append(cols, columns("BEFORE", "Before", "AFTER", "After", "REBOOT", "reboot")...)
 	case patched && s.tabular():
-		items, cols = flat, append(cols, columns("UPGRADED", "Upgraded", "REBOOT", "reboot")...)
+		items = flat
+		cols = append(cols, columns("UPGRADED", "Upgraded", "REBOOT", "reboot")...)
 	}
 	if checked {
 		cols = append(cols, columns("CHECK", "check")...)

@@ -138,7 +138,8 @@ func groupsBy(groups []model.PlanGroup, textOf func(model.PlanGroup) string) (se
 		if i := slices.Index(texts, text); i >= 0 {
 			sets[i] = append(sets[i], g)
 		} else {
-			texts, sets = append(texts, text), append(sets, []model.PlanGroup{g})
+			texts = append(texts, text)
+			sets = append(sets, []model.PlanGroup{g})
 		}
 	}
 	return sets

@@ -141,7 +141,8 @@ func TestMergeAppliesWhatThePullRequestShowedWithAnotherKey(t *testing.T) {
 	keyFile := func(name string) string {
 		return " --appkey-file " + e.file(name, e.ok("key create "+name+" --group admin -o jsonpath={.token}"))
 	}
-	review, merge := "diff -o markdown "+e.folder+keyFile("review"), "apply --prune -f "+e.folder+keyFile("merge")
+	review := "diff -o markdown " + e.folder + keyFile("review")
+	merge := "apply --prune -f " + e.folder + keyFile("merge")
 	empty := planIn(t, e.ok(review))
 	e.ok(merge + empty)
 

@@ -22,7 +22,8 @@ func (s *session) printPlatformObjects(objects []model.PlatformObject) error {
 		if o.Kind == "machine" {
 			machines[o.Instance] = o.Name
 		} else if s.form == formTable {
-			if o.ID = ""; machines[o.Instance] != "" && o.Instance != "" {
+			o.ID = ""
+			if machines[o.Instance] != "" && o.Instance != "" {
 				o.Name = machines[o.Instance] + path.Ext(o.Name)
 			}
 			o.Name = withoutMiddle(o.Name)
@@ -150,7 +151,8 @@ func cleanPlatform(s *session, op client.Op) error {
 	}
 	var failures []error
 	for _, o := range orphans {
-		op.Name, op.Params["id"] = "platforms.machines.delete", o.ID
+		op.Name = "platforms.machines.delete"
+		op.Params["id"] = o.ID
 		if err := s.cl.Call(s.ctx, op, nil); err != nil && model.CodeOf(err) != model.NotFound { // disks go with their machine
 			failures = append(failures, err)
 		}

@@ -77,7 +77,8 @@ func TestInterruptedWaitSaysWhatItWaitedFor(t *testing.T) {
 	ctx, interrupt := context.WithCancel(t.Context())
 	asked := 0
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		if asked++; asked > 3 { // the first finds the host, the second its pending change, the third is the first response of the wait
+		asked++
+		if asked > 3 { // the first finds the host, the second its pending change, the third is the first response of the wait
 			interrupt()
 		}
 		_, _ = io.WriteString(w, `{"count": 1, "items": [{"orderNum": 7, "waiting": "`+offline+`", "tasks": [{"orderNum": 0, "status": "PENDING"}]}]}`)

@@ -35,7 +35,8 @@ data directories. Never start a lost node with its old directory: two such nodes
 }
 
 func recoverNode(s *session) error {
-	data, address := s.text("data"), s.text("cluster")
+	data := s.text("data")
+	address := s.text("cluster")
 	name, err := nodeIn(data)
 	if err != nil {
 		return err

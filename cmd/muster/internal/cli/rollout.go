@@ -60,7 +60,8 @@ func rolloutCommand() command {
 	cancel := control("cancel", "Leave out the hosts that have not begun", "An edit stays in their description, as not applied: muster rollout revert takes it back.")
 	cancel.flags = func(f *pflag.FlagSet) { f.Bool("kill", false, "also kill the commands that are running") }
 	revert := control("revert", "Restore the description before it, as a new rollout", "Hosts that it has not reached get nothing. --dry-run shows the plan.")
-	revert.use, revert.waits = "revert ID", waitsForAll
+	revert.use = "revert ID"
+	revert.waits = waitsForAll
 	return command{use: "rollout", short: "Rollouts: who changed what, and how far it has reached the hosts", in: []string{"org"},
 		long: "A rollout is what one write does on all its hosts. With --batch, --max-failures or --canary, a write reaches them in\n" +
 			"waves: a wave begins when the one before has ended, and none begins after too many failures. Hosts that are offline or\n" +
@@ -125,7 +126,8 @@ func listRollouts(s *session) error {
 		if err := s.cl.Call(s.ctx, op, &list); err != nil {
 			return err
 		}
-		all, more = append(all, list.Items...), list.Cursor != ""
+		all = append(all, list.Items...)
+		more = list.Cursor != ""
 		if more && len(all) == limit {
 			s.note("these are the newest %d: --limit 0 lists all", limit)
 			break
@@ -321,7 +323,8 @@ func defaultWaves(s *session) error {
 		if err != nil {
 			return err
 		}
-		op.Name, op.Body = "organizations.update", map[string]any{"waves": waves}
+		op.Name = "organizations.update"
+		op.Body = map[string]any{"waves": waves}
 	}
 	if err := s.cl.Call(s.ctx, op, &org); err != nil {
 		return err

@@ -122,11 +122,14 @@ func TestSelectorBecomesAnAction(t *testing.T) {
 		"setting set k 3.10":       `"set","key":"k","value":"3.10"`,
 		"drift reapply":            `"reapply-drift"`,
 	} {
-		if out := sh.ask(line + " -q h* --batch 2"); len(sent) != 2 {
+		out := sh.ask(line + " -q h* --batch 2")
+		if len(sent) != 2 {
 			t.Fatalf("%s: %s", line, out)
 		}
 		want := `batch=2 {"action":` + fields + `,"q":"h*","hosts":["e/h"],"yes":true}`
-		if plan, got := <-sent, <-sent; !strings.Contains(plan, `"dry_run":true`) || got != want {
+		plan := <-sent
+		got := <-sent
+		if !strings.Contains(plan, `"dry_run":true`) || got != want {
 			t.Errorf("%s sent %s, then %s; want a dry run, then %s", line, plan, got, want)
 		}
 	}
@@ -177,7 +180,8 @@ func expectPacedApply(t *testing.T, flags, defaults string, want int) {
 		_, _ = io.WriteString(w, `{"state": "failed", "failed": 1}`)
 	}))
 	defer server.Close()
-	sh, dir := &shell{t: t, dir: t.TempDir()}, t.TempDir()
+	sh := &shell{t: t, dir: t.TempDir()}
+	dir := t.TempDir()
 	sh.env = map[string]string{"MUSTER_API": server.URL + "/api", "MUSTER_USER": "u", "MUSTER_PASSWORD_FILE": sh.file("pw", "x"), "MUSTER_ORGANIZATION": "o"}
 	for _, name := range []string{"a", "b", "c"} {
 		folder := filepath.Join(dir, "environments", name)

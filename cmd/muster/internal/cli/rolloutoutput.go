@@ -45,8 +45,10 @@ func showRolloutOutput(s *session) error {
 		return err
 	}
 	f := s.newOutputFollower(op.Params["org"], op.Params["rollout"])
-	if f.host = s.text("host"); s.on("follow") {
-		f.stream, f.waitsForOffline = true, true
+	f.host = s.text("host")
+	if s.on("follow") {
+		f.stream = true
+		f.waitsForOffline = true
 		return f.follow(s.ctx)
 	}
 	out, err := f.fetch(s.ctx, 0)
@@ -125,11 +127,13 @@ func (f *outputFollower) follow(ctx context.Context) error {
 				printAt = time.Now().Add(groupDelay)
 			}
 			var open []model.OutputGroup
-			index, answered = out.Index, time.Now()
+			index = out.Index
+			answered = time.Now()
 			waiting, open = mergeGroups(waiting, out.Groups)
 			done := f.isDone(out.State, open)
 			if done || f.stream || time.Now().After(printAt) {
-				waiting, err = nil, f.printResults(waiting)
+				err = f.printResults(waiting)
+				waiting = nil
 			}
 			if done || err != nil {
 				return cmp.Or(err, f.finish(ctx, open))
@@ -171,7 +175,8 @@ func (f *outputFollower) isDone(state model.RolloutState, open []model.OutputGro
 // showProgress prints the new lines of running commands, and on a terminal what is still open.
 func (f *outputFollower) showProgress(ctx context.Context, open []model.OutputGroup) error {
 	var live model.LiveOutput
-	if op := f.op("rollouts.live.show"); f.stream && f.s.tabular() {
+	op := f.op("rollouts.live.show")
+	if f.stream && f.s.tabular() {
 		op.Query.Set("after", f.cursor)
 		_ = f.s.cl.Call(ctx, op, &live) // the results have the lines, too
 	}
@@ -235,7 +240,8 @@ func (f *outputFollower) printResults(groups []model.OutputGroup) (err error) {
 func (f *outputFollower) printRest(g model.OutputGroup) error {
 	for _, host := range g.Hosts {
 		rest, continues := notStreamed(f.streamed[host], g.Output)
-		if delete(f.streamed, host); !continues {
+		delete(f.streamed, host)
+		if !continues {
 			f.s.note("%s: lines were left out; this is its stored output", oneLine(host))
 		}
 		if err := f.printLines(host+": ", rest); err != nil {
@@ -278,7 +284,8 @@ func (f *outputFollower) heading(g model.OutputGroup) string {
 func (f *outputFollower) printGroup(g model.OutputGroup) error {
 	head := f.heading(g)
 	if first, again := f.shown[g.ID]; again && g.Output != "" {
-		head, g.Output = head+", with the output of "+oneLine(first), ""
+		head = head + ", with the output of " + oneLine(first)
+		g.Output = ""
 	} else {
 		f.shown[g.ID] = g.Hosts[0]
 	}

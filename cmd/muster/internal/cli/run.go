@@ -64,7 +64,8 @@ func runsCommand() command {
 func startRun(s *session) (err error) {
 	request := spec.RunRequest{Command: s.text("command")}
 	if last := len(s.args) - 1; request.Command == "" && last >= 0 {
-		request.Command, s.args = s.args[last], s.args[:last]
+		request.Command = s.args[last]
+		s.args = s.args[:last]
 	}
 	if request.Command == "" || len(s.args) > 1 {
 		return usagef("name one command, as in muster inventory run facts -n all")
@@ -139,7 +140,8 @@ func (s *session) followRun(org, id string) error {
 	ctx, cancel := context.WithTimeoutCause(s.ctx, timeout, &statusError{status: exitWaitOver,
 		err: fmt.Errorf("not all hosts have answered after %s; the run continues: see muster inventory runs show %s", timeout, id)})
 	defer cancel()
-	status, values := newStatusLine(s.cmd.ErrOrStderr()), !s.on("summary") && s.form != "name"
+	status := newStatusLine(s.cmd.ErrOrStderr())
+	values := !s.on("summary") && s.form != "name"
 	var last spec.RunProgress
 	var answers []spec.RunAnswer
 	err = s.cl.FollowRun(ctx, org, id, values, func(p spec.RunProgress) (bool, error) {
@@ -161,7 +163,8 @@ func (s *session) followRun(org, id string) error {
 		status.set(fmt.Sprintf("%d of %d answered, %d offline", p.Answered, p.Hosts, p.Offline))
 		return p.State == model.RunOpen && (s.on("wait") || p.Answered+p.Offline < p.Hosts), nil
 	})
-	if status.clear(); last.ID == "" {
+	status.clear()
+	if last.ID == "" {
 		return err
 	}
 	return cmp.Or(err, s.finishRun(last, answers))

@@ -119,9 +119,11 @@ func (s *session) selectedHosts(query string) (spec.HostList, error) {
 		if err := s.cl.Call(s.ctx, op, &page); err != nil {
 			return page, err
 		}
-		if hosts = append(hosts, page.Items...); page.Cursor == "" || limited {
+		hosts = append(hosts, page.Items...)
+		if page.Cursor == "" || limited {
 			s.noteWarnings(page.Warnings)
-			page.Items, page.Count = hosts, len(hosts)
+			page.Items = hosts
+			page.Count = len(hosts)
 			return page, nil
 		}
 		op.Query.Set("cursor", page.Cursor)

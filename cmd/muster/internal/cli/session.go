@@ -88,7 +88,8 @@ func (s *session) nodes() []string {
 	}
 	var all []string
 	for _, node := range given {
-		if node = strings.TrimSpace(node); node != "" {
+		node = strings.TrimSpace(node)
+		if node != "" {
 			all = append(all, rootOf(node))
 		}
 	}
@@ -145,7 +146,8 @@ func (s *session) clientOf(root string) (*client.Client, error) {
 	}
 	cfg := client.Config{URL: root, User: s.value("user"), RetryFor: writeTimeout, DryRun: s.peek("dry-run") == "true", Waves: query, Warn: s.noteWarnings, HTTP: s.http}
 	cfg.Plan = s.peek("plan")
-	appkey, password := s.value("appkey-file"), ""
+	appkey := s.value("appkey-file")
+	password := ""
 	if cfg.User != "" { // with a login, only some commands need the password
 		password = s.value("password-file")
 	}
@@ -163,7 +165,8 @@ func (s *session) clientOf(root string) (*client.Client, error) {
 		if at, err = s.loginAt(root); err == nil && at.Token == "" {
 			return nil, usagef("who calls? log in with muster login, or set MUSTER_USER and MUSTER_PASSWORD_FILE, or MUSTER_APPKEY_FILE")
 		}
-		cfg.URL, cfg.JWT = at.Server, at.Token
+		cfg.URL = at.Server
+		cfg.JWT = at.Token
 	}
 	if err != nil {
 		return nil, err

@@ -83,7 +83,8 @@ func (s *session) typedValue() (value any, err error) {
 	if err != nil {
 		return nil, err
 	}
-	s.args[1], value = text, ordered.ParseValue(text)
+	s.args[1] = text
+	value = ordered.ParseValue(text)
 	switch {
 	case s.on("string") && s.on("json"):
 		return nil, usagef("give --string or --json, not both")
@@ -98,7 +99,8 @@ func (s *session) typedValue() (value any, err error) {
 }
 
 func setSetting(s *session, op *client.Op) error {
-	doc, sources := model.Setting{Key: s.args[0]}, s.valueSources()
+	doc := model.Setting{Key: s.args[0]}
+	sources := s.valueSources()
 	switch {
 	case len(sources) > 1:
 		return usagef("give --%s or --%s, not both", sources[0], sources[1])
@@ -117,7 +119,8 @@ func setSetting(s *session, op *client.Op) error {
 	case sources[0] == "hosts":
 		doc.Hosts = s.text("hosts")
 	default:
-		if doc.Generate, _ = strconv.Atoi(s.text("length")); s.on("generate") && doc.Generate == 0 { // the flag has parsed it
+		doc.Generate, _ = strconv.Atoi(s.text("length"))
+		if s.on("generate") && doc.Generate == 0 { // the flag has parsed it
 			return usagef("--length 0 would store nothing: give a length")
 		}
 	}
@@ -133,7 +136,8 @@ func (s *session) valueSources() []string {
 
 // fillSecret gives a setting the secret value of the command line. The rest of its schema stays.
 func (s *session) fillSecret(doc *model.Setting, bulk client.Op) error {
-	if s.on("secret"); len(s.args) == 1 {
+	s.on("secret")
+	if len(s.args) == 1 {
 		s.args = append(s.args, "-")
 	} else if s.args[1] != "-" {
 		s.note("warning: other users can read arguments: leave out the secret, and type it or send it to standard input")
@@ -149,7 +153,8 @@ func (s *session) fillSecret(doc *model.Setting, bulk client.Op) error {
 	if err := s.cl.Call(s.ctx, s.showOp(bulk), &old); err != nil && model.CodeOf(err) != model.NotFound {
 		return err
 	}
-	doc.Value, doc.Schema = model.ToJSON(value), model.SecretSchema(old.Schema)
+	doc.Value = model.ToJSON(value)
+	doc.Schema = model.SecretSchema(old.Schema)
 	return nil
 }
 

@@ -116,7 +116,7 @@ services: [{name: nginx, enabled: true}]
 handlers: [{name: again, on: [greeting], do: [{action: update, resource: "file://motd"}]}]
 `))
 	sh.ok("file upload motd " + sh.file("motd.ftl", "hello ${greeting!}\n") + " --application web")
-	if err := sh.db.Update(sh.t.Context(), func(tx *state.Tx) error {
+	err := sh.db.Update(sh.t.Context(), func(tx *state.Tx) error {
 		o, err := lookup.OrganizationByName(tx, "acme")
 		if err != nil {
 			return err
@@ -127,7 +127,8 @@ handlers: [{name: again, on: [greeting], do: [{action: update, resource: "file:/
 		}
 		_, err = orchestrate.AdoptHost(tx, o.ID, e.ID, "web1")
 		return err
-	}); err != nil {
+	})
+	if err != nil {
 		sh.t.Fatalf("adopt: %v", err)
 	}
 	return sh

@@ -184,7 +184,8 @@ func (s *session) compareSite(local, server *folder.Tree) (*folder.SiteCompariso
 			return nil, err
 		}
 		for _, site := range sites {
-			if ofAnySite = append(ofAnySite, site.Objects...); site.Name == local.Site {
+			ofAnySite = append(ofAnySite, site.Objects...)
+			if site.Name == local.Site {
 				created = site.Objects
 			}
 		}
@@ -249,7 +250,8 @@ func (s *session) applySite(c comparison) ([]folder.Difference, error) {
 	if err == nil {
 		err = s.checkPlan(op, secrets)
 	}
-	if s.text("plan"); err != nil || s.on("dry-run") || len(all) == 0 { // the dry run has compared the plan
+	s.text("plan")
+	if err != nil || s.on("dry-run") || len(all) == 0 { // the dry run has compared the plan
 		return all, err
 	}
 	if err := s.cl.Call(s.ctx, op, nil); err != nil {

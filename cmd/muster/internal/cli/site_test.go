@@ -100,7 +100,8 @@ func TestSecondApplyOfASiteWritesNothingAndAnEditShowsInDiff(t *testing.T) {
 	t.Parallel()
 	e, _ := shop(t, 1)
 	before := e.db.Local().Index()
-	if e.unchanged(); e.db.Local().Index() != before {
+	e.unchanged()
+	if e.db.Local().Index() != before {
 		t.Error("the second apply wrote")
 	}
 	for _, line := range []string{"setting set greeting edited", "environment update Dev --drift enforce", "file update motd --application web --owner nobody",

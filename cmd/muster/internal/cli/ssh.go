@@ -43,7 +43,9 @@ func runSSH(s *session) error {
 	if s.on("dry-run") || s.peek("plan") != "" {
 		return usagef("a session has no dry run: leave out --dry-run and --plan")
 	}
-	config, stdio, knownHosts := s.on("config"), s.on("stdio"), s.on("known-hosts")
+	config := s.on("config")
+	stdio := s.on("stdio")
+	knownHosts := s.on("known-hosts")
 	switch {
 	case config && (stdio || knownHosts || len(s.args) > 0), stdio && knownHosts, (stdio || knownHosts) && len(s.args) > 1:
 		return usagef("give --config alone, or one of --stdio and --known-hosts with a DESTINATION only: see muster ssh --help")
@@ -71,7 +73,8 @@ func runSSH(s *session) error {
 // destination returns the account, which may be "", and the path parameters of a host.
 func (s *session) destination(text string) (account string, params map[string]string, err error) {
 	if at := strings.LastIndexByte(text, '@'); at >= 0 {
-		account, text = text[:at], text[at+1:]
+		account = text[:at]
+		text = text[at+1:]
 	}
 	names := strings.SplitN(text, "/", 2)
 	if name, ok := strings.CutSuffix(text, spec.SSHSuffix); ok && len(names) == 1 {
@@ -84,7 +87,9 @@ func (s *session) destination(text string) (account string, params map[string]st
 	} else if env := s.text("environment"); len(names) == 2 && env != "" && env != names[0] {
 		return "", nil, usagef("%s is not in environment %q: leave out --environment", text, env)
 	}
-	_, _ = s.text("organization"), s.text("environment") // they are defaults here, so no warning is due if the name has both
+	// They are defaults here, so no warning is due if the name has both.
+	_ = s.text("organization")
+	_ = s.text("environment")
 	params = map[string]string{}
 	for i, param := range []string{"org", "env", "host"} {
 		if at := i + len(names) - 3; at >= 0 {
@@ -180,7 +185,9 @@ func (s *session) execSSH(account string, params map[string]string, arguments []
 		argv = append(argv, "-l", account)
 	}
 	cmd := exec.CommandContext(s.ctx, "ssh", append(append(argv, sshName(params)), arguments...)...)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = s.cmd.InOrStdin(), s.w, s.cmd.ErrOrStderr()
+	cmd.Stdin = s.cmd.InOrStdin()
+	cmd.Stdout = s.w
+	cmd.Stderr = s.cmd.ErrOrStderr()
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) } // so that it restores the terminal
 	err = cmd.Run()
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
@@ -218,7 +225,8 @@ func printJournal(s *session, op client.Op) error {
 	if s.on("follow") {
 		arguments = append(arguments, "--follow")
 	}
-	if err = s.execSSH(s.text("as"), op.Params, arguments); s.ctx.Err() != nil && s.on("follow") {
+	err = s.execSSH(s.text("as"), op.Params, arguments)
+	if s.ctx.Err() != nil && s.on("follow") {
 		return nil
 	}
 	return err

@@ -61,7 +61,8 @@ func TestSealedSecretIsNowhereInClearAndOpensOnlyInItsPlace(t *testing.T) {
 
 func TestSealedSecretAndListOfHostsAreCopiedToAnotherOrganization(t *testing.T) {
 	t.Parallel()
-	sh, folder := newShell(t).seed(), t.TempDir()+"/export"
+	sh := newShell(t).seed()
+	folder := t.TempDir() + "/export"
 	text := sh.typing("hunter2", "setting seal key -o jsonpath=$.sealed")
 	sh.ok("setting create key -f " + sh.file("sealed.yaml", "sealed: "+text))
 	sh.ok("setting set peers --hosts label.a:b")
@@ -130,7 +131,8 @@ files: [{name: lb, path: /lb, content: "${backends[0].address} ${shared?length} 
 	e.ok("apply -f " + e.folder)
 	site.Settle()
 	site.ExpectFiles("h00", "192.0.2.1 9 30")
-	if e.unchanged(); e.ok("setting show backends --role balancer -o jsonpath=$.hosts") != "role:web env:Dev\n" {
+	e.unchanged()
+	if e.ok("setting show backends --role balancer -o jsonpath=$.hosts") != "role:web env:Dev\n" {
 		t.Error("the setting has no selector")
 	}
 	if _, errs, _ := e.run("diff " + e.folder); strings.Contains(errs, "settings/own") {

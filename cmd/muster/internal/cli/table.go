@@ -35,7 +35,8 @@ func (p printer) printTable(rows [][]string, lines int) error {
 	}
 	var b strings.Builder
 	for _, row := range rows {
-		line, last := "", len(row)-1
+		line := ""
+		last := len(row) - 1
 		for i, cell := range row[:last] {
 			line += runewidth.FillRight(runewidth.Truncate(cell, widths[i], "…"), widths[i]+2)
 		}

@@ -54,7 +54,8 @@ func templateCommand() command {
 }
 
 func renderTemplate(s *session) error {
-	file, data := s.text("template"), s.text("data")
+	file := s.text("template")
+	data := s.text("data")
 	opts := freemarker.Options{Start: s.text("start"), End: s.text("end")}
 	switch {
 	case file == "" || data == "":
@@ -118,7 +119,9 @@ func preview(s *session, op *client.Op) error {
 	}
 	src, err := s.readLimited(s.text("template"), freemarker.MaxTemplateBytes)
 	doc := spec.Preview{Template: string(src), Application: s.text("application")}
-	if start, end := s.text("start"), s.text("end"); start != "" || end != "" {
+	start := s.text("start")
+	end := s.text("end")
+	if start != "" || end != "" {
 		doc.Delimiter = &model.Delimiter{Start: start, End: end}
 	}
 	op.Body = doc
@@ -127,7 +130,8 @@ func preview(s *session, op *client.Op) error {
 
 func expandRequest(s *session, op *client.Op) error {
 	body := map[string]any{"application": s.text("application"), "expand": true}
-	if op.Body = body; s.text("file") == "" && s.text("application") == "" {
+	op.Body = body
+	if s.text("file") == "" && s.text("application") == "" {
 		return usagef("which application? give --application NAME or -f FILE")
 	}
 	doc, err := s.readDocument("applications.update")
@@ -153,7 +157,8 @@ func printExpansion(s *session, op client.Op) error {
 				fields.RemoveValueForKey(key)
 			}
 		}
-		s.form, doc = "yaml", model.ToJSON(fields)
+		s.form = "yaml"
+		doc = model.ToJSON(fields)
 	}
 	return s.printDocument(doc)
 }

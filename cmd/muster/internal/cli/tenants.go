@@ -67,7 +67,8 @@ func noteSuspension(done string) func(*session, client.Op) error {
 
 // listUsage lists the usage that the site's administrators see, or else that of the caller's organization.
 func listUsage(s *session) error {
-	op, name := client.Op{Name: "usage.list"}, ""
+	op := client.Op{Name: "usage.list"}
+	name := ""
 	if err := s.fill(&op, nil); err != nil {
 		return err
 	}
@@ -83,7 +84,8 @@ func listUsage(s *session) error {
 		if name == "" {
 			return usagef("which organization? name it: only administrators of the site see the usage of all")
 		}
-		op.Name, op.Params["org"] = "organizations.usage.list", name
+		op.Name = "organizations.usage.list"
+		op.Params["org"] = name
 		op.Query.Del("organization")
 		days, err = client.List[json.RawMessage](s.ctx, s.cl, op)
 	}

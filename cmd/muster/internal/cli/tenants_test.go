@@ -37,7 +37,9 @@ func TestAdministratorOfAnOrganizationListsOnlyItsUsage(t *testing.T) {
 	password := sh.file("olga", "a long password")
 	sh.ok("user create olga --new-password-file " + password)
 	sh.ok("group add admin olga -O acme")
-	sh.env["MUSTER_USER"], sh.env["MUSTER_PASSWORD_FILE"], sh.env["MUSTER_ORGANIZATION"] = "olga", password, "acme"
+	sh.env["MUSTER_USER"] = "olga"
+	sh.env["MUSTER_PASSWORD_FILE"] = password
+	sh.env["MUSTER_ORGANIZATION"] = "acme"
 	if out := sh.ok("organization usage"); strings.Contains(out, "gone") {
 		t.Errorf("a tenant gets %s", out)
 	}

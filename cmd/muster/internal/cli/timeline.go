@@ -72,7 +72,8 @@ func (s *session) printEntries(entries []spec.TimelineEntry, printed map[string]
 
 func timelineLine(e spec.TimelineEntry) string {
 	lines := strings.Split(strings.TrimSpace(e.Message), "\n")
-	took, text := "", lines[0]
+	took := ""
+	text := lines[0]
 	if e.Millis > 0 {
 		took = fmt.Sprintf("%.1fs", float64(e.Millis)/1000)
 	}

@@ -65,12 +65,14 @@ func readDesigns(dir string) (out spec.Designs, err error) {
 		if len(parts) < 4 || parts[len(parts)-3] != "views" || e.Name() != "map.js" && e.Name() != "reduce.js" {
 			return nil
 		}
-		design, name := parts[len(parts)-4], parts[len(parts)-2]
+		design := parts[len(parts)-4]
+		name := parts[len(parts)-2]
 		if byName[design] == nil {
 			byName[design] = map[string]model.View{}
 		}
 		source, err := os.ReadFile(file)
-		view, text := byName[design][name], strings.TrimRight(string(source), " \t\r\n")
+		view := byName[design][name]
+		text := strings.TrimRight(string(source), " \t\r\n")
 		if e.Name() == "map.js" {
 			view.Map = text
 		} else {

@@ -126,7 +126,8 @@ func (s *session) noteFailures(ch model.ChangeView) (failed int) {
 // waitForRollout waits for the changes that this command caused, on all hosts that the user may read.
 func (s *session) waitForRollout() error {
 	return s.wait(func(ctx context.Context) error {
-		line, last := newStatusLine(s.cmd.ErrOrStderr()), model.Rollout{}
+		line := newStatusLine(s.cmd.ErrOrStderr())
+		last := model.Rollout{}
 		end, err := s.rollout.Wait(ctx, pollInterval, func(p model.RolloutProgress) {
 			text := progressText(p.Rollout)
 			if len(p.Waiting) > 0 {

@@ -54,7 +54,8 @@ func objectOf(route spec.Route, params map[string]string, name string) (org, obj
 	var parts []string
 	path := strings.Split(strings.Trim(strings.ReplaceAll(route.Pattern, "{type}", params["type"]), "/"), "/")
 	for i := 0; i < len(path); i++ {
-		word, last := path[i], i+1 == len(path)
+		word := path[i]
+		last := i+1 == len(path)
 		switch {
 		case !last && strings.HasPrefix(path[i+1], "{"):
 			i++
@@ -70,7 +71,8 @@ func objectOf(route spec.Route, params map[string]string, name string) (org, obj
 		}
 	}
 	if len(parts) > 1 && params["org"] != "" {
-		org, parts = params["org"]+": ", parts[1:]
+		org = params["org"] + ": "
+		parts = parts[1:]
 	}
 	slices.Reverse(parts)
 	return org, cmp.Or(strings.Join(parts, " of "), "account")

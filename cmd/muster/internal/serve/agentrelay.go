@@ -52,7 +52,8 @@ func (d *agentRelay) answer(ctx context.Context, question []byte) ([]byte, error
 	}
 	for {
 		d.mu.Lock()
-		work, changed := d.work, d.changed
+		work := d.work
+		changed := d.changed
 		d.mu.Unlock()
 		if p := q.Pending; work != nil && p != nil {
 			return p.page(work.Pending(p.OrgID, p.EnvID, p.Codes))

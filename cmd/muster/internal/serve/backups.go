@@ -151,9 +151,12 @@ func (b *backups) checkSpace(asFile, linked bool) error {
 	if err != nil {
 		return nil //nolint:nilerr // unknown space is no reason to write no snapshot
 	}
-	what, need, reserve := "a checkpoint", int64(0), int64(0)
+	what := "a checkpoint"
+	need := int64(0)
+	reserve := int64(0)
 	if asFile {
-		what, need = "a snapshot file", b.size()
+		what = "a snapshot file"
+		need = b.size()
 	}
 	for _, old := range b.list() {
 		if size, ok := state.CheckpointBytes(old.path); ok && !asFile {
@@ -346,7 +349,9 @@ func (m *server) backupTargets() (all []spec.Backup) {
 	}
 	if b.every > 0 {
 		local := *cmp.Or(b.last.Load(), &spec.Backup{})
-		local.Target, local.Location, local.EverySeconds = "local", b.dir, b.every.Seconds()
+		local.Target = "local"
+		local.Location = b.dir
+		local.EverySeconds = b.every.Seconds()
 		all = append(all, local)
 	}
 	if m.cfg.Backup.URL != "" {

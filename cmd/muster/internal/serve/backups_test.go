@@ -86,7 +86,8 @@ func TestOneSnapshotADayIsAFile(t *testing.T) {
 
 // While snapshots are paused the status shows the reason, and the log reports it once.
 func TestSnapshotsPauseWhileTheDiskIsNearlyFull(t *testing.T) {
-	free, log := int64(10<<30), &bytes.Buffer{}
+	free := int64(10 << 30)
+	log := &bytes.Buffer{}
 	b := &backups{
 		dir: filepath.Join(t.TempDir(), "snapshots"), every: time.Hour, keep: 5, name: "n1", node: emptyState{t}, log: slog.New(slog.NewTextHandler(log, nil)),
 		space: func(string) (int64, int64, error) { return free, 100 << 30, nil }, size: sized(100),
@@ -157,11 +158,14 @@ func TestDailyFileLeavesRoomForNewDataAndCheckpointsGoOn(t *testing.T) {
 		t.Errorf("without room for a file there are %v, and the status is %+v", all, last)
 	}
 	free++
-	if b.runOnce(t.Context()); newestFile(b.list()).path == "" || b.last.Load().Error != "" {
+	b.runOnce(t.Context())
+	if newestFile(b.list()).path == "" || b.last.Load().Error != "" {
 		t.Errorf("with room for a file there are %v, and the status is %+v", b.list(), b.last.Load())
 	}
-	free, b.keep = 0, 1
-	if b.runOnce(t.Context()); len(b.list()) != 1 {
+	free = 0
+	b.keep = 1
+	b.runOnce(t.Context())
+	if len(b.list()) != 1 {
 		t.Errorf("to keep fewer has no effect on a full disk: %v", b.list())
 	}
 }

@@ -155,6 +155,7 @@ func (b *bootISO) build(services []netip.AddrPort) ([]byte, error) {
 	if err := pxe.PatchISO(image, services); err != nil {
 		return nil, err
 	}
-	b.services, b.image = services, image
+	b.services = services
+	b.image = image
 	return image, nil
 }

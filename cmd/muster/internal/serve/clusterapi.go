@@ -53,7 +53,8 @@ func (c clusterAPI) Status(ctx context.Context) (spec.ClusterStatus, error) {
 	out.Key = spec.ClusterKey{ID: st.Key.Active, Next: st.Key.Next, Rotating: st.Key.Rotating, Keys: st.Key.Keys, Behind: st.Key.Behind, Resealing: st.Key.Resealed}
 	out.CA = spec.ClusterCA{Nodes: st.CA.Nodes, Created: timeText(st.CA.Since), Phase: st.CA.Phase, Waiting: st.CA.Waiting}
 	if c.m.cfg.Bus == "" {
-		out.CA.Bus, out.CA.Agents = st.CA.Bus, agents.AgentsWithOldCA(c.n.Local(), cluster.BusCA(c.n.Local()))
+		out.CA.Bus = st.CA.Bus
+		out.CA.Agents = agents.AgentsWithOldCA(c.n.Local(), cluster.BusCA(c.n.Local()))
 	}
 	if w := st.CA.Warning(); w != "" {
 		out.Warnings = append(out.Warnings, w)
@@ -99,7 +100,8 @@ func clusterMember(m cluster.MemberStatus) spec.ClusterMember {
 		Version: m.Version, Schema: m.Schema, Applied: m.Applied, Lag: m.Lag, LastContact: m.LastContactMs, LogStore: m.LogStore,
 		SnapshotIndex: m.SnapshotIndex, SnapshotAge: m.SnapshotAge.Milliseconds(), DiskFree: m.DiskFree, DiskTotal: m.DiskTotal, Bus: m.Detail,
 	}
-	out.CertExpires, out.APICertExpires = timeText(m.CertExpires), timeText(m.APICertExpires)
+	out.CertExpires = timeText(m.CertExpires)
+	out.APICertExpires = timeText(m.APICertExpires)
 	return out
 }
 
@@ -259,7 +261,8 @@ func (m *server) rejoin(ctx context.Context, old *cluster.Node, boot cluster.Boo
 	if err := checkPristine(old.Local(), old.Members()); err != nil {
 		return errors.Join(err, m.reopen(ctx))
 	}
-	dir, aside := m.cfg.clusterDir(), m.cfg.preJoinDir()
+	dir := m.cfg.clusterDir()
+	aside := m.cfg.preJoinDir()
 	if err := os.Rename(dir, aside); err != nil {
 		return errors.Join(fmt.Errorf("move the previous state: %w", err), m.reopen(ctx))
 	}
@@ -347,7 +350,8 @@ func (e enrollTokens) MachineToken(r state.Reader, i *model.InstanceRow) (string
 	}
 	t := wire.EnrollToken{ID: id, Seed: seed, CA: e.pin(r), Key: keys.Public.Signing, Generation: keys.Public.Generation, OrgID: i.OrgID}
 	if doc, err := document.Instance(r, i.OrgID, i.HostID); err == nil {
-		t.Organization, t.Environment = doc.Organization, doc.Environment
+		t.Organization = doc.Organization
+		t.Environment = doc.Environment
 	}
 	return t.String(), nil
 }

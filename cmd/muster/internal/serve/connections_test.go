@@ -7,7 +7,8 @@ import (
 
 func TestConnectionsLeaveOpenFilesToTheNode(t *testing.T) {
 	t.Parallel()
-	usual, log := defaultConfig("test").Connections, slog.New(slog.DiscardHandler)
+	usual := defaultConfig("test").Connections
+	log := slog.New(slog.DiscardHandler)
 	for _, files := range []int{1024, 20_000, 65_536, 262_144} {
 		l := usual.ofHub(files, log)
 		if used := l.Connections + 2*l.SilentConnections + apiConnections(files) + adminConnections(files); used > files*9/10 || l.Connections < min(usual.Agents, files/2) {

@@ -248,9 +248,14 @@ func (d *dev) configs(nodes int, httpAddr string) ([]config, error) {
 		p := ports[4*i : 4*i+4]
 		name := "n" + strconv.Itoa(i+1)
 		c := defaultConfig(d.version)
-		c.Name, c.Data, c.Advertise = name, filepath.Join(d.dir, name), host
+		c.Name = name
+		c.Data = filepath.Join(d.dir, name)
+		c.Advertise = host
 		c.HTTP, c.Cluster, c.Gossip, c.BusListen = at(p[0]), at(p[1]), at(p[2]), at(p[3])
-		c.SnapshotEvery, c.Drain, c.AgentPackages, c.UIDir = 0, 0, d.packages, d.uiDir
+		c.SnapshotEvery = 0
+		c.Drain = 0
+		c.AgentPackages = d.packages
+		c.UIDir = d.uiDir
 		c.scratch = d.dir
 		c.PlatformAllow = "local"
 		if i == 0 {
@@ -284,7 +289,8 @@ func (d *dev) open(ctx context.Context, cfgs []config) error {
 		if err != nil {
 			return err
 		}
-		cfg.Join, cfg.TokenFile = cfgs[0].Cluster, filepath.Join(d.dir, "join-token")
+		cfg.Join = cfgs[0].Cluster
+		cfg.TokenFile = filepath.Join(d.dir, "join-token")
 		if err := atomicfile.Write(cfg.TokenFile, []byte(token+"\n")); err != nil {
 			return err
 		}

@@ -182,7 +182,8 @@ func (c clusterAPI) SetLogLevel(ctx context.Context, level string, d time.Durati
 		if err == nil {
 			err = json.Unmarshal(answer, &out)
 		}
-		if out.Node = m.Name; err != nil {
+		out.Node = m.Name
+		if err != nil {
 			out.Error = err.Error()
 		}
 		return out
@@ -211,7 +212,8 @@ func (c clusterAPI) collect(ctx context.Context, m cluster.Member, profile time.
 			out.content[name] = file
 			out.Files++
 		case out.Files == 0:
-			out.Missing, out.Errors = true, []string{err.Error()}
+			out.Missing = true
+			out.Errors = []string{err.Error()}
 			return out
 		default:
 			out.Errors = append(out.Errors, name+": "+err.Error())
@@ -268,7 +270,8 @@ func (c clusterAPI) WriteBundle(ctx context.Context, w io.Writer, profile time.D
 		return err
 	}
 	now := time.Now()
-	nodes, index := askAll(c.n, func(m cluster.Member) nodeFiles { return c.collect(ctx, m, profile) }), spec.BundleIndex{Time: timeText(now)}
+	nodes := askAll(c.n, func(m cluster.Member) nodeFiles { return c.collect(ctx, m, profile) })
+	index := spec.BundleIndex{Time: timeText(now)}
 	for _, n := range nodes {
 		index.Nodes = append(index.Nodes, n.BundleNode)
 	}

@@ -41,14 +41,16 @@ func (q pendingQuestion) page(all []orchestrate.Candidate) ([]byte, error) {
 	var page pendingPage[json.RawMessage]
 	size := 0
 	for _, c := range all {
-		if page.More = size >= pendingPageBytes; page.More {
+		page.More = size >= pendingPageBytes
+		if page.More {
 			break
 		}
 		data, err := json.Marshal(c)
 		if err != nil {
 			return nil, err
 		}
-		page.Machines, size = append(page.Machines, data), size+len(data)
+		page.Machines = append(page.Machines, data)
+		size = size + len(data)
 	}
 	return json.Marshal(page)
 }
@@ -72,7 +74,8 @@ func (a discoveryAPI) Pending(ctx context.Context, orgID, envID string, codes []
 		if err := json.Unmarshal(answer, &page); err != nil {
 			return nil, fmt.Errorf("read the leader's response: %w", err)
 		}
-		if all = append(all, page.Machines...); !page.More {
+		all = append(all, page.Machines...)
+		if !page.More {
 			return all, nil
 		}
 	}

@@ -22,7 +22,8 @@ func TestPagesOfLargePendingMachinesFitMessagesBetweenNodes(t *testing.T) {
 		if err != nil || len(data) > 1<<20 || json.Unmarshal(data, &page) != nil {
 			t.Fatalf("a page of %d bytes: %v", len(data), err)
 		}
-		if got = append(got, page.Machines...); !page.More {
+		got = append(got, page.Machines...)
+		if !page.More {
 			break
 		}
 	}

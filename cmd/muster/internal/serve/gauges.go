@@ -70,7 +70,8 @@ func (g *gauges) Collect(out chan<- prometheus.Metric) {
 	set := func(name string, value float64, labels ...string) {
 		out <- prometheus.MustNewConstMetric(g.descs[name], prometheus.GaugeValue, value, labels...)
 	}
-	m, n := g.server, g.node.Load()
+	m := g.server
+	n := g.node.Load()
 	leads := n != nil && n.IsLeader()
 	set("build_info", 1, m.cfg.version)
 	set("cluster_has_leader", oneIf(n != nil && n.HasLeader()))
@@ -95,7 +96,8 @@ func (g *gauges) Collect(out chan<- prometheus.Metric) {
 		stats := n.Stats()
 		out <- prometheus.MustNewConstMetric(g.descs["cluster_leader_changes_total"], prometheus.CounterValue, float64(stats.LeaderChanges))
 		set("raft_applied_index", float64(n.Store().AppliedIndex()))
-		if set("state_bytes", float64(stats.StateBytes)); spaceErr == nil {
+		set("state_bytes", float64(stats.StateBytes))
+		if spaceErr == nil {
 			set("disk_needed_bytes", float64(storage.Needed(stats.StateBytes, size)))
 		}
 		for kind, expires := range stats.Certificates {
@@ -154,7 +156,8 @@ func (g *gauges) ofLeader(n *cluster.Node, set setGauge) {
 	set("agents", float64(census.Offline), "offline")
 	var due time.Duration
 	if c := census.OldestDue; c != nil {
-		if due = max(time.Since(census.DueSince), 0); due > overdueAfter && g.overdue.Swap(c.ID) != c.ID {
+		due = max(time.Since(census.DueSince), 0)
+		if due > overdueAfter && g.overdue.Swap(c.ID) != c.ID {
 			g.logOverdue(view, c, due)
 		}
 	}

@@ -89,9 +89,11 @@ func (in installs) lineFor(r *http.Request, how deploy.Enrollment) (line string,
 
 // scratchLine returns the shell command that runs an agent on a new directory below dir. It needs no root and installs nothing.
 func scratchLine(dir string, bus []string, how deploy.Enrollment) string {
-	prepare, flags := `echo `+quoted(how.Token)+` > "$d/token" && `, ` --token-file "$d/token"`
+	prepare := `echo ` + quoted(how.Token) + ` > "$d/token" && `
+	flags := ` --token-file "$d/token"`
 	if how.Token == "" {
-		prepare, flags = "", " --discover "+quoted(how.Discover)+" --trust "+quoted(how.Trust)
+		prepare = ""
+		flags = " --discover " + quoted(how.Discover) + " --trust " + quoted(how.Trust)
 	}
 	line := `(d=$(mktemp -d ` + quoted(dir+"/agent-XXXXXX") + `) && ` + prepare + `exec ` + quoted(agentProgram()) + " run"
 	for _, address := range bus {
@@ -112,9 +114,11 @@ func (in installs) addresses() (node string, bus []string) {
 
 // installer returns the installer for machines that reach the REST API at address.
 func (in installs) installer(r *http.Request, address string) deploy.Installer {
-	scheme, port := "http://", "80"
+	scheme := "http://"
+	port := "80"
 	if r.TLS != nil {
-		scheme, port = "https://", "443"
+		scheme = "https://"
+		port = "443"
 	}
 	address = strings.TrimSuffix(strings.ToLower(address), ":"+port) // as curl sends it
 	public := strings.TrimSuffix(strings.TrimRight(in.cfg.PublicURL, "/"), "/api")
@@ -130,7 +134,8 @@ func (in installs) installer(r *http.Request, address string) deploy.Installer {
 		if direct && hostOf(in.hub) == hostOf(in.api) { // unlike the node's own address, this one is right behind NAT
 			own = hostOf(address)
 		}
-		i.Bus, i.Hubs = in.hubs(own), true
+		i.Bus = in.hubs(own)
+		i.Hubs = true
 	}
 	return i
 }

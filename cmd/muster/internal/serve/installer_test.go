@@ -46,7 +46,9 @@ func TestLineHasReachableAddressesAndFitsEveryNode(t *testing.T) {
 }
 
 func TestHostHeaderCannotInjectCommands(t *testing.T) {
-	in, r, w := installsOf(config{}, "n1", 1), httptest.NewRequest(http.MethodGet, "/agent/install.sh", nil), httptest.NewRecorder()
+	in := installsOf(config{}, "n1", 1)
+	r := httptest.NewRequest(http.MethodGet, "/agent/install.sh", nil)
+	w := httptest.NewRecorder()
 	r.Host = "a'$(injected)'"
 	in.handler(nil).ServeHTTP(w, r)
 	if line, _ := in.line(r, "token"); line != "" || w.Code != http.StatusBadRequest || strings.Contains(w.Body.String(), "injected") {

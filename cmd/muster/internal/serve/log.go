@@ -87,13 +87,14 @@ func (l *nodeLog) setFor(text string, d time.Duration) error {
 	}
 	l.set(level)
 	until := time.Now().Add(d)
-	l.until, l.timer = until, time.AfterFunc(d, func() {
+	l.timer = time.AfterFunc(d, func() {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		if l.until.Equal(until) { // no other change came while this waited for the lock
 			l.set(l.configured)
 		}
 	})
+	l.until = until
 	return nil
 }
 
@@ -102,7 +103,8 @@ func (l *nodeLog) set(level slog.Level) {
 	if l.timer != nil {
 		l.timer.Stop()
 	}
-	l.timer, l.until = nil, time.Time{}
+	l.timer = nil
+	l.until = time.Time{}
 	was := l.level.Level()
 	if l.log != nil && level != was {
 		l.level.Set(min(level, was)) // so that the line also shows if one of both is error

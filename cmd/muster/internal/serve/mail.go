@@ -59,9 +59,12 @@ func (m *mailServer) client(ctx context.Context) (*mail.Client, error) {
 		trust = m.tls.Clone()
 	}
 	trust.ServerName = host
-	dial, policy := new(net.Dialer).DialContext, mail.TLSOpportunistic
+	dial := new(net.Dialer).DialContext
+	policy := mail.TLSOpportunistic
 	if m.secure {
-		dial, policy = (&tls.Dialer{Config: trust}).DialContext, mail.NoTLS // no STARTTLS inside TLS
+		// No STARTTLS inside TLS.
+		dial = (&tls.Dialer{Config: trust}).DialContext
+		policy = mail.NoTLS
 	}
 	options := []mail.Option{
 		mail.WithTimeout(mailTimeout), mail.WithTLSConfig(trust), mail.WithTLSPolicy(policy), mail.WithoutNoop(),

@@ -37,7 +37,8 @@ func newFakeSMTP(t *testing.T, p fakeSMTP) (*fakeSMTP, *tls.Config) {
 	defer web.Close()
 	roots := x509.NewCertPool()
 	roots.AddCert(web.Certificate())
-	p.t, p.heard = t, make(chan string, 1)
+	p.t = t
+	p.heard = make(chan string, 1)
 	p.tls = &tls.Config{Certificates: web.TLS.Certificates}
 	var err error
 	if p.ln, err = net.Listen("tcp", "127.0.0.1:0"); err != nil {
@@ -86,7 +87,8 @@ func (p *fakeSMTP) serve() {
 			say("250 AUTH " + p.auth)
 		case "STARTTLS":
 			say("220 go on")
-			conn, hidden = tls.Server(conn, p.tls), true
+			conn = tls.Server(conn, p.tls)
+			hidden = true
 			lines = bufio.NewScanner(conn)
 		case "AUTH":
 			if !p.takes(line, say, hear) {

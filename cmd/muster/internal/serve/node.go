@@ -198,7 +198,8 @@ func (m *server) end(err error) {
 func (c config) bootstrap() (cluster.Bootstrap, error) {
 	b := cluster.Bootstrap{Join: list(c.Join)}
 	if c.BootstrapExpect > 1 {
-		b.Expect, b.Secret = c.BootstrapExpect, c.readTokenFile
+		b.Expect = c.BootstrapExpect
+		b.Secret = c.readTokenFile
 		return b, nil
 	}
 	if c.isMember() || c.TokenFile == "" {
@@ -214,7 +215,8 @@ func (c config) readTokenFile() ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the token: %w", err)
 	}
-	if text = bytes.TrimSpace(text); len(text) == 0 {
+	text = bytes.TrimSpace(text)
+	if len(text) == 0 {
 		return nil, fmt.Errorf("the token file %s is empty: it must hold the join token, or with --bootstrap-expect the shared secret", c.TokenFile)
 	}
 	return text, nil
@@ -259,7 +261,8 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 	opened := make(chan *cluster.Node, 1)
 	fresh := !m.cfg.isMember()
 	duties := newDuties(m.cfg, m.log, opened)
-	duties.installs, duties.metrics = m.installs, m.metrics
+	duties.installs = m.installs
+	duties.metrics = m.metrics
 	var hubs atomic.Pointer[hub.Hub]
 	autopilot := m.cfg.Autopilot
 	autopilot.KeepDead = !m.cfg.RemoveDead

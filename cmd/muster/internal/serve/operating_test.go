@@ -18,7 +18,8 @@ import (
 )
 
 func TestNewLeaderContinuesTheScheduleOfBackups(t *testing.T) {
-	now, cfg := time.Now(), s3Config{Every: time.Hour}
+	now := time.Now()
+	cfg := s3Config{Every: time.Hour}
 	for _, c := range []struct {
 		last model.BackupRow
 		want time.Duration

@@ -54,7 +54,8 @@ func (c *config) platformReach(organization string) (reach drivers.Reach, err er
 		entry = strings.TrimSpace(entry)
 		name, what, named := strings.Cut(entry, "=")
 		if !named {
-			name, what = organization, entry
+			name = organization
+			what = entry
 		}
 		network, err := parseNetwork(what)
 		isProgram := strings.HasPrefix(what, drivers.ProgramPrefix) && what != drivers.ProgramPrefix

@@ -52,7 +52,8 @@ func (f *secretFile) get() string {
 	if secret != f.secret {
 		f.log.Info("reloaded a secret file", "flag", f.flag)
 	}
-	f.secret, f.refusal = secret, ""
+	f.secret = secret
+	f.refusal = ""
 	return secret
 }
 
@@ -98,7 +99,9 @@ func (c config) openSecretFiles(log *slog.Logger) (secretFiles, error) {
 
 // watchHangups sets the log level to the configured one at each SIGHUP, and passes the signal on, until stop is called.
 func watchHangups(logs *nodeLog, configured func() (string, error)) (hangups <-chan struct{}, stop func()) {
-	signals, passed, done := make(chan os.Signal, 1), make(chan struct{}, 1), make(chan struct{})
+	signals := make(chan os.Signal, 1)
+	passed := make(chan struct{}, 1)
+	done := make(chan struct{})
 	signal.Notify(signals, syscall.SIGHUP)
 	go func() {
 		defer close(done)

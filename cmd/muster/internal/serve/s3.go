@@ -134,9 +134,13 @@ func (d *duties) uploadBackups(ctx context.Context, lead *cluster.Lead, n *clust
 // backUp uploads a snapshot and deletes old ones. It returns last with the result.
 func (d *duties) backUp(ctx context.Context, n *cluster.Node, last model.BackupRow) model.BackupRow {
 	stored, err := d.upload(ctx, n)
-	last.Tried, last.Failed, last.Error = time.Now(), stored.Name == "", ""
+	last.Tried = time.Now()
+	last.Failed = stored.Name == ""
+	last.Error = ""
 	if !last.Failed {
-		last.Object, last.Time, last.Bytes = stored.Name, stored.Time, uint64(stored.Bytes)
+		last.Object = stored.Name
+		last.Time = stored.Time
+		last.Bytes = uint64(stored.Bytes)
 		d.log.Info("uploaded a backup to S3", "object", stored.Name, "bytes", stored.Bytes)
 	}
 	if err != nil && ctx.Err() == nil {

@@ -29,7 +29,8 @@ func usagef(format string, args ...any) error { return &usageError{fmt.Errorf(fo
 
 // ServerCommand returns `muster server`. machines are its drivers; nil means those of an ordinary server.
 func ServerCommand(version string, machines *drivers.Set) *cobra.Command {
-	cfg, all := config{version: version, drivers: machines}, &settings{}
+	cfg := config{version: version, drivers: machines}
+	all := &settings{}
 	var file string
 	cmd := &cobra.Command{
 		Use:   "server",
@@ -76,7 +77,9 @@ debug bundle to DATA/bundle.tar.gz.`,
 			bundles := make(chan os.Signal, 1)
 			notifyBundleSignal(bundles)
 			defer signal.Stop(bundles)
-			cfg.logs, cfg.hangups, cfg.bundles = logs, hangups, bundles
+			cfg.logs = logs
+			cfg.hangups = hangups
+			cfg.bundles = bundles
 			return runServer(cmd.Context(), cfg, logs.log)
 		},
 	}

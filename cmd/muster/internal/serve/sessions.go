@@ -17,7 +17,8 @@ import (
 
 // serveSessions starts the node's relay for sessions. They end when the server begins to stop.
 func (m *server) serveSessions(ctx context.Context, c *core, streams *stream.Switch) (*session.Relay, error) {
-	n, dir := c.cluster, filepath.Join(m.cfg.Data, "recordings")
+	n := c.cluster
+	dir := filepath.Join(m.cfg.Data, "recordings")
 	relay, err := session.New(session.Config{
 		Store: n, Log: m.log.With("part", "sessions"), Node: n.Name(), Dir: dir, Limit: int64(m.cfg.RecordingMiB) << 20,
 		DialNode: n.DialRecordings, Members: func() map[string]bool { return liveMembers(n) },
@@ -50,7 +51,8 @@ func (c abortedOnClose) Close() error {
 
 // liveMembers returns the names of all nodes, and whether each is alive. Without gossip all count as alive.
 func liveMembers(n *cluster.Node) map[string]bool {
-	all, alive := map[string]bool{}, n.AliveNodes()
+	all := map[string]bool{}
+	alive := n.AliveNodes()
 	for _, member := range n.Members() {
 		all[member.Name] = alive == nil || slices.Contains(alive, member.Name)
 	}

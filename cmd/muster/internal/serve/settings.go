@@ -97,7 +97,9 @@ func (s *settings) load(file string) error {
 			from = fmt.Sprintf("%s, line %d", from, node.Line)
 		}
 		if v, set := os.LookupEnv(variable); set {
-			from, value, ok = variable, v, true
+			from = variable
+			value = v
+			ok = true
 		}
 		if ok {
 			if err := f.Value.Set(value); err != nil {

@@ -81,7 +81,8 @@ func testDriver(ctx context.Context, out io.Writer, d *program.Driver, image str
 	subject := drivertest.Subject{
 		Driver: d.Full(), Timeout: 10 * time.Minute, Forgets: true, Salt: rand.Text(),
 		Call: func(c drivers.Call) drivers.Call {
-			c.Settings, c.Reach = settings, drivers.Reach{Local: true}
+			c.Settings = settings
+			c.Reach = drivers.Reach{Local: true}
 			return c
 		},
 		Spec: func(host string) drivers.Spec {
@@ -106,7 +107,8 @@ func testDriver(ctx context.Context, out io.Writer, d *program.Driver, image str
 	}}
 	for _, check := range slices.Concat([]drivertest.Check{settingsCheck}, subject.Checks()) {
 		t := &checkRun{ctx: ctx, out: out}
-		if t.run(check); t.failed {
+		t.run(check)
+		if t.failed {
 			return fmt.Errorf("the check %q failed", check.Name)
 		}
 		fmt.Fprintln(out, "ok ", check.Name)
@@ -116,13 +118,15 @@ func testDriver(ctx context.Context, out io.Writer, d *program.Driver, image str
 
 // loseResponses returns a drivertest.Subject.Cut for a program. Queries of the status do not count, since their number varies.
 func loseResponses(d *program.Driver) func(n int) func() bool {
-	left, run := 0, d.Run
+	left := 0
+	run := d.Run
 	d.Run = func(ctx context.Context, verb string, request []byte) ([]byte, error) {
 		out, err := run(ctx, verb, request)
 		if verb == "status" {
 			return out, err
 		}
-		if left--; left == 0 {
+		left--
+		if left == 0 {
 			return nil, errors.New("the response was lost")
 		}
 		return out, err

@@ -43,7 +43,9 @@ func newCertPair(certFile, keyFile string, log *slog.Logger) (*certPair, error) 
 	if err != nil {
 		return nil, fmt.Errorf("--http-cert and --http-key: %w", err)
 	}
-	p.pair, p.digest, p.checked = pair, digest, p.now()
+	p.pair = pair
+	p.digest = digest
+	p.checked = p.now()
 	return p, nil
 }
 
@@ -102,7 +104,9 @@ func (p *certPair) check() {
 		p.refusal = err.Error()
 		return
 	}
-	p.pair, p.digest, p.refusal = pair, digest, ""
+	p.pair = pair
+	p.digest = digest
+	p.refusal = ""
 	p.log.Info("reloaded the certificate of the REST API", "subject", pair.Leaf.Subject.String(), "ends", pair.Leaf.NotAfter)
 	if err := checkValidity(pair, p.checked); err != nil {
 		p.log.Warn("clients refuse the new certificate of the REST API, like the previous one", "error", err)
@@ -146,7 +150,8 @@ func (p *certPair) warnings() (all []string) {
 	}
 	pair, _ := p.certificate(nil) // reads the files again if they have changed
 	p.mu.Lock()
-	now, refusal := p.now(), p.refusal
+	now := p.now()
+	refusal := p.refusal
 	p.mu.Unlock()
 	if refusal != "" {
 		all = append(all, fmt.Sprintf("--http-cert: %s is not used, and the previous certificate stays in use until the node restarts: %s", p.certFile, refusal))

@@ -44,7 +44,8 @@ func writePairUntil(t *testing.T, dir, name string, end time.Time) (cert, key st
 	if err != nil {
 		t.Fatal(err)
 	}
-	cert, key = filepath.Join(dir, "cert.pem"), filepath.Join(dir, "key.pem")
+	cert = filepath.Join(dir, "cert.pem")
+	key = filepath.Join(dir, "key.pem")
 	writePEM(t, cert, "CERTIFICATE", der)
 	writePEM(t, key, "PRIVATE KEY", raw)
 	return cert, key
@@ -122,7 +123,8 @@ func TestCertificateIsReloaded(t *testing.T) {
 }
 
 func TestCertificateOutsideItsValidityDoesNotReplaceValidOne(t *testing.T) {
-	dir, now := t.TempDir(), time.Now().Truncate(time.Second)
+	dir := t.TempDir()
+	now := time.Now().Truncate(time.Second)
 	end := now.Add(time.Hour)
 	cert, key := writePairUntil(t, dir, "valid", end)
 	p, err := newCertPair(cert, key, slog.New(slog.DiscardHandler))
@@ -172,7 +174,8 @@ func TestCertificateAtStart(t *testing.T) {
 }
 
 func TestPasswordsInClear(t *testing.T) {
-	outside, loop := &net.TCPAddr{IP: net.IPv4zero, Port: 8000}, &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 8000}
+	outside := &net.TCPAddr{IP: net.IPv4zero, Port: 8000}
+	loop := &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 8000}
 	for _, c := range []struct {
 		cfg  config
 		at   net.Addr

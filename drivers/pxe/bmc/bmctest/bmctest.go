@@ -83,7 +83,8 @@ func (f *FakeRedfish) Machine() Machine {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	m := f.machine
-	m.Boots, m.Resets = slices.Clone(m.Boots), slices.Clone(m.Resets)
+	m.Boots = slices.Clone(m.Boots)
+	m.Resets = slices.Clone(m.Resets)
 	return m
 }
 
@@ -100,7 +101,8 @@ func (f *FakeRedfish) serve(w http.ResponseWriter, r *http.Request) {
 	f.machine.Requests++
 	status, body := f.respond(r)
 	if f.machine.CutAfter > 0 {
-		if f.machine.CutAfter--; f.machine.CutAfter == 0 {
+		f.machine.CutAfter--
+		if f.machine.CutAfter == 0 {
 			panic(http.ErrAbortHandler)
 		}
 	}
@@ -132,7 +134,8 @@ func (f *FakeRedfish) respond(r *http.Request) (status int, body string) {
 	case request == "PATCH "+systemPath && r.Header.Get("If-Match") != f.etag():
 		return http.StatusPreconditionFailed, ""
 	case request == "PATCH "+systemPath:
-		m.Target, m.Override = doc.Boot.BootSourceOverrideTarget, doc.Boot.BootSourceOverrideEnabled
+		m.Target = doc.Boot.BootSourceOverrideTarget
+		m.Override = doc.Boot.BootSourceOverrideEnabled
 		if doc.Boot.BootSourceOverrideMode != "" {
 			m.Mode = doc.Boot.BootSourceOverrideMode
 		}
@@ -151,12 +154,14 @@ func (m *Machine) reset(kind string) (status int) {
 	case m.On == (kind == "On"):
 		return http.StatusConflict
 	}
-	m.Resets, m.On = append(m.Resets, kind), kind == "On" || kind == "PowerCycle"
+	m.Resets = append(m.Resets, kind)
+	m.On = kind == "On" || kind == "PowerCycle"
 	if m.On {
 		m.Boots = append(m.Boots, m.Target)
 	}
 	if m.On && m.Override == "Once" {
-		m.Target, m.Override = "None", "Disabled"
+		m.Target = "None"
+		m.Override = "Disabled"
 	}
 	return http.StatusNoContent
 }
