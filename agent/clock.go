@@ -31,7 +31,7 @@ func newClock(last journal.Seen, boot func() (string, time.Duration)) *clock {
 func (c *clock) advance(epoch uint64, t time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if epoch > c.seen.Epoch || epoch == c.seen.Epoch && t.After(c.read()) {
+	if epoch > c.seen.Epoch || (epoch == c.seen.Epoch && t.After(c.read())) {
 		id, since := c.boot()
 		c.seen = journal.Seen{Epoch: epoch, Time: t, Boot: id, Since: since}
 	}

@@ -164,7 +164,7 @@ func killAt(t *testing.T, at int, torn bool) {
 			continue
 		}
 		n := s.files.actCount("run " + st.Resource)
-		if n > 1 || n == 0 && out[i].Status == wire.StatusOK || n == 1 && out[i].Status == wire.StatusSkipped {
+		if n > 1 || (n == 0 && out[i].Status == wire.StatusOK) || (n == 1 && out[i].Status == wire.StatusSkipped) {
 			t.Errorf("killed at %d after %d actions: %s ran %d times and was reported as %s", at, actionsBefore, st.Resource, n, out[i].Status)
 		}
 	}

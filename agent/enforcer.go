@@ -332,8 +332,8 @@ func (e *enforcer) due(groups []wire.RuleGroup) (out []repair) {
 			for _, key := range g.Notifies {
 				notified[key] = notified[key] || r.apply
 			}
-			restarts = restarts || r.apply && g.Restarts
-			if r.apply || isService && found != foundTransition && (restarts || e.stored.Restarts[id].Due) && !e.suspended(r) {
+			restarts = restarts || (r.apply && g.Restarts)
+			if r.apply || (isService && found != foundTransition && (restarts || e.stored.Restarts[id].Due) && !e.suspended(r)) {
 				out = append(out, r)
 			}
 		}

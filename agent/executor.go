@@ -285,7 +285,7 @@ func (ex *execution) result() wire.Result {
 	size := 0
 	for i, s := range ex.results {
 		outcomes[i] = byte(wire.OutcomeOf(s))
-		if s.Error == "" && len(s.Output) == 0 || s.Status == wire.StatusSkipped {
+		if (s.Error == "" && len(s.Output) == 0) || s.Status == wire.StatusSkipped {
 			continue
 		}
 		size += len(s.Output)
@@ -410,7 +410,7 @@ func (ex *execution) skip(begun *journal.Begun, r *wire.StepResult) bool {
 
 // outcome runs a step and fills in its result. An error means that the outcome is unknown and the agent must stop.
 func (ex *execution) outcome(ctx context.Context, s step, begun *journal.Begun, r *wire.StepResult) error {
-	if s.Verb == wire.VerbForget || s.IfNotified && begun == nil && !ex.a.isNotified(s.Handles) {
+	if s.Verb == wire.VerbForget || (s.IfNotified && begun == nil && !ex.a.isNotified(s.Handles)) {
 		return nil
 	}
 	if s.Verb == wire.VerbUpgrade {
@@ -452,7 +452,7 @@ func (ex *execution) restartDebt(s step, status wire.Status) *journal.RestartDeb
 	key := journal.Key(s.Collection, s.Resource)
 	ok := status == wire.StatusOK
 	due := ex.a.journal.RestartDue(key)
-	if ok && due || !ok && !due && ex.dependencyChanged(s) {
+	if (ok && due) || (!ok && !due && ex.dependencyChanged(s)) {
 		return &journal.RestartDebt{Key: key, Due: !due}
 	}
 	return nil
@@ -474,7 +474,7 @@ func (a *Agent) updateWatch(ctx context.Context, s step, status wire.Status) err
 		a.enforcer.rearm(journal.Key(s.Collection, s.Resource))
 	}
 	switch forget := s.Verb == wire.VerbForget && status == wire.StatusOK; {
-	case forget || s.Monitor != nil && !*s.Monitor:
+	case forget || (s.Monitor != nil && !*s.Monitor):
 		if a.store.remove(s.Collection, s.Resource) {
 			w.idsChanged()
 		}

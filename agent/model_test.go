@@ -227,7 +227,7 @@ func (m *editModel) works(slot string, facts map[string]bool) bool {
 			return false
 		}
 		prefix, _, templated := strings.Cut(v.adds[len(v.adds)-1], "${v}")
-		return facts[prefix] || templated && slices.ContainsFunc(slices.Collect(maps.Keys(facts)), func(f string) bool { return strings.HasPrefix(f, prefix) })
+		return facts[prefix] || (templated && slices.ContainsFunc(slices.Collect(maps.Keys(facts)), func(f string) bool { return strings.HasPrefix(f, prefix) }))
 	})
 }
 
@@ -260,7 +260,7 @@ func (m *editModel) step(o operation) error {
 		m.served[slot] = works && m.installed && len(variants[m.choices[slot].variant].adds) > 0
 	}
 	want, possible := m.described()
-	complete := sent && (!m.installed || possible && (o.kind == "reapply" || !m.excused && o.kind != "retry"))
+	complete := sent && (!m.installed || (possible && (o.kind == "reapply" || (!m.excused && o.kind != "retry"))))
 	if status == rulestest.InSync {
 		m.excused = false
 	} else if !complete {

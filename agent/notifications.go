@@ -35,7 +35,7 @@ func (a *Agent) settleNotification(s step, status wire.Status) *journal.RestartD
 	if ok && a.enforcer.owes(s.Handles) {
 		a.enforcer.restarted(s.Handles, false)
 	}
-	if ok && due || !ok && !due && !s.IfNotified {
+	if (ok && due) || (!ok && !due && !s.IfNotified) {
 		return &journal.RestartDebt{Key: s.Handles, Due: !due}
 	}
 	return nil

@@ -86,7 +86,7 @@ func (ex *execution) checkMounts(ctx context.Context, s step) error {
 func (a *Agent) checkMounts(ctx context.Context, x expectation, ignore func(point string) bool) error {
 	for _, point := range a.store.list(mountsCollection) {
 		mount, _ := a.store.get(mountsCollection, point)
-		if x.Collection == mountsCollection && x.Resource == point || !a.isMissing(ctx, mount) || ignore != nil && ignore(point) {
+		if (x.Collection == mountsCollection && x.Resource == point) || !a.isMissing(ctx, mount) || (ignore != nil && ignore(point)) {
 			continue
 		}
 		if a.needsMount(ctx, x, mount) {
@@ -103,7 +103,7 @@ func (a *Agent) isMissing(ctx context.Context, mount expectation) bool {
 	if c == nil || json.Unmarshal(mount.Want, &want) != nil || want.Ensure == resource.Absent {
 		return false
 	}
-	if want.Mounted != nil && !*want.Mounted || want.Mounted == nil && (want.HasOption("noauto") || want.HasOption("x-systemd.automount")) {
+	if (want.Mounted != nil && !*want.Mounted) || (want.Mounted == nil && (want.HasOption("noauto") || want.HasOption("x-systemd.automount"))) {
 		return false
 	}
 	unlock, err := a.locks.lock(context.WithoutCancel(ctx), journal.Key(mountsCollection, mount.Resource))

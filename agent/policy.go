@@ -41,7 +41,7 @@ func (e *enforcer) accept(p wire.Policy) (rearmed []string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	old := e.policy
-	if cmp.Or(cmp.Compare(p.Epoch, old.Epoch), cmp.Compare(p.Index, old.Index)) < 0 || p.Rules == nil && p.Digest != old.Digest {
+	if cmp.Or(cmp.Compare(p.Epoch, old.Epoch), cmp.Compare(p.Index, old.Index)) < 0 || (p.Rules == nil && p.Digest != old.Digest) {
 		return nil
 	}
 	if !p.Connected.IsZero() && p.Connected.Equal(e.connected) {
@@ -122,7 +122,7 @@ func (e *enforcer) awaitPolicy(connected time.Time) {
 func (e *enforcer) paused() bool {
 	until := e.policy.Rules.PausedUntil.Add(orderDelay)
 	return time.Since(e.awaiting) < policyTimeout ||
-		e.a.clock.now().Before(until) && e.estimate.now().Before(until) ||
+		(e.a.clock.now().Before(until) && e.estimate.now().Before(until)) ||
 		describeLocalPause(e.a.stateDir, e.a.clock.boot) != ""
 }
 

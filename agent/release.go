@@ -109,7 +109,7 @@ func (ex *execution) release(ctx context.Context, call caller, s step, begun *jo
 		ex.remarks++
 		r.Output = asJSON(resource.Output{Stdout: "stays: " + secrets.MaskText(p.Detail)}, r)
 	}
-	if !p.Running || !ex.dependencyChanged(s) && !ex.a.journal.RestartDue(journal.Key(s.Collection, s.Resource)) {
+	if !p.Running || (!ex.dependencyChanged(s) && !ex.a.journal.RestartDue(journal.Key(s.Collection, s.Resource))) {
 		return nil
 	}
 	return ex.restart(ctx, call, s, begun, stepNote{Restarting: begun != nil}, r)

@@ -37,7 +37,7 @@ func (a *Agent) correctRisky(ctx context.Context, repairs []repair) {
 	c := &riskyCorrection{Trial: a.risky.Open(id+rand.Text(), "correction", nil)}
 	for _, r := range repairs {
 		r.trial = c
-		if ctx.Err() != nil || c.Pending() && c.failure != "" || !a.correct(ctx, r) {
+		if ctx.Err() != nil || (c.Pending() && c.failure != "") || !a.correct(ctx, r) {
 			break
 		}
 	}

@@ -71,7 +71,7 @@ func readKeys(dir string) (k keys, err error) {
 	if err != nil {
 		return k, fmt.Errorf("read the agent's keys: %w", err)
 	}
-	if err := json.Unmarshal(data, &k); err != nil || len(k.Ed25519) != ed25519.SeedSize || k.Current != nil && len(k.Current) != ed25519.SeedSize {
+	if err := json.Unmarshal(data, &k); err != nil || len(k.Ed25519) != ed25519.SeedSize || (k.Current != nil && len(k.Current) != ed25519.SeedSize) {
 		return k, fmt.Errorf("%s is damaged: remove the state directory and enroll this machine again", path)
 	}
 	return k, nil

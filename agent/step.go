@@ -63,7 +63,7 @@ func (ex *execution) apply(ctx context.Context, call caller, s step, begun *jour
 	}
 	d, err := call.apply(ex.owned.WithPeers(ctx, s.Collection), s.Resource, s.Want)
 	ex.guard(ctx, func(ctx context.Context) { ex.owned.AfterApply(ctx, s.num) })
-	r.Changed = !d.Empty() || begun != nil && note.Changes
+	r.Changed = !d.Empty() || (begun != nil && note.Changes)
 	if err != nil {
 		_, replaced := collection.CutSecrets(ex.a.store.want(s.Collection, s.Resource)) // the machine still has them
 		fail(r, replaced.MaskError(err))

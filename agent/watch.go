@@ -103,7 +103,7 @@ func (w *watch) release(id string, check bool) {
 	}
 	delete(w.held, id)
 	w.times[id] = changeTimes{known: time.Now()}
-	if due, ok := w.due[id]; check || ok && !due.After(time.Now()) { // events during the hold count, too
+	if due, ok := w.due[id]; check || (ok && !due.After(time.Now())) { // events during the hold count, too
 		delete(w.alerts, id) // repairs by orders do not count against the rate limit
 		w.due[id] = time.Now()
 	} else if _, scheduled := w.c.(resource.Scheduler); !ok || scheduled { // its interval may have changed

@@ -312,7 +312,7 @@ func TestFailingCheckIsReportedUntilItWorks(t *testing.T) {
 				t.Fatalf("%d alerts after failure %q, want %d", len(alerts), text, i+1)
 			}
 			a := alerts[i].alert
-			if want := `{"error":"` + text + `"}`; text != "" && (a.Compliant || string(a.Observed) != want) || text == "" && !a.Compliant {
+			if want := `{"error":"` + text + `"}`; (text != "" && (a.Compliant || string(a.Observed) != want)) || (text == "" && !a.Compliant) {
 				t.Errorf("alert after failure %q: %+v", text, a)
 			}
 			s.receipt(a.Sequence)

@@ -117,7 +117,7 @@ func (a *auditWatch) check(t testing.TB, recs []model.AuditRecord, route spec.Ro
 	case route.Name == "account.verify", route.Name == "login.oidc.callback":
 	case !writes(route):
 		// Listing organizations is recorded in the log of each.
-		if len(recs) > 1 && route.Name != "organizations.list" || slices.ContainsFunc(recs, func(rec model.AuditRecord) bool { return !rec.Read }) {
+		if (len(recs) > 1 && route.Name != "organizations.list") || slices.ContainsFunc(recs, func(rec model.AuditRecord) bool { return !rec.Read }) {
 			t.Errorf("audit: %s %s: %d records: %+v", r.Method, r.URL.Path, len(recs), recs)
 		}
 	case !done || r.Method == http.MethodHead:
@@ -133,7 +133,7 @@ func (a *auditWatch) check(t testing.TB, recs []model.AuditRecord, route spec.Ro
 		rec := recs[0]
 		// Who answers an invitation may decline it: the organization learns no address.
 		noAddress := strings.HasPrefix(route.Name, "account.invitations.")
-		if rec.Action != route.Name || (rec.Address == "") != noAddress || rec.Message == "" || rec.Object == "" || user != "" && rec.Actor != user && rec.Kind == model.ActorUser {
+		if rec.Action != route.Name || (rec.Address == "") != noAddress || rec.Message == "" || rec.Object == "" || (user != "" && rec.Actor != user && rec.Kind == model.ActorUser) {
 			t.Errorf("audit: %s %s by %s: %+v", r.Method, r.URL.Path, user, rec)
 		}
 		a.mu.Lock()

@@ -161,7 +161,7 @@ func (q *logQuery) scan(r state.Reader, log string, most int, take func(l state.
 		}
 		looked++
 		next = q.cursor(l.Seq)
-		ended = len(q.text) > 0 && !bytes.Contains(bytes.ToLower(l.Data), q.text) || take(l)
+		ended = (len(q.text) > 0 && !bytes.Contains(bytes.ToLower(l.Data), q.text)) || take(l)
 		return ended
 	})
 	if ended {
@@ -209,8 +209,8 @@ func auditLog(at scope) string {
 }
 
 func (q *logQuery) matches(rec *model.AuditRecord) bool {
-	if q.read != nil && rec.Read != *q.read || q.actor != "" && !strings.EqualFold(rec.Actor, q.actor) ||
-		q.action != "" && rec.Action != q.action && !strings.HasPrefix(rec.Action, q.action+".") {
+	if (q.read != nil && rec.Read != *q.read) || (q.actor != "" && !strings.EqualFold(rec.Actor, q.actor)) ||
+		(q.action != "" && rec.Action != q.action && !strings.HasPrefix(rec.Action, q.action+".")) {
 		return false
 	}
 	if q.kind != "" && !slices.ContainsFunc(rec.Changes, func(ch model.AuditChange) bool { return ch.Kind == q.kind }) {
@@ -262,7 +262,7 @@ func (s logFilter) may(envID, hostID string) bool {
 }
 
 func (s logFilter) record(rec *model.AuditRecord) bool {
-	return s.matches(rec.EnvID, rec.HostID) || s.caused[rec.Request] && s.may(rec.EnvID, rec.HostID)
+	return s.matches(rec.EnvID, rec.HostID) || (s.caused[rec.Request] && s.may(rec.EnvID, rec.HostID))
 }
 
 // doc returns the document of a record, without what the caller may not see.

@@ -73,7 +73,7 @@ func (c *call) admitBody() error {
 
 // admitDecoding waits until the body may be decoded. A document can take a hundred times the memory of its JSON, and its patterns are compiled.
 func (c *call) admitDecoding() error {
-	if kind := c.endpoint.body; kind == largeBody || len(c.body) > smallContent && !kind.isUpload() {
+	if kind := c.endpoint.body; kind == largeBody || (len(c.body) > smallContent && !kind.isUpload()) {
 		return c.admit(c.party())
 	}
 	return nil

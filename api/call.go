@@ -140,7 +140,7 @@ func (c *call) recovered(answer func() (reply, error)) (response reply, err erro
 // timeout adds a code to the error of an ended context. For a write, it is unknown whether it took effect.
 func (c *call) timeout(err error) error {
 	var e *model.Error
-	if err == nil || !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, context.Canceled) || errors.As(err, &e) {
+	if err == nil || (!errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, context.Canceled)) || errors.As(err, &e) {
 		return err
 	}
 	if c.isRead() {
@@ -215,7 +215,7 @@ func (c *call) runOther(view *state.View) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
-	c.committed = c.committed || !c.isRead() && c.endpoint.changes(c.req.Method)
+	c.committed = c.committed || (!c.isRead() && c.endpoint.changes(c.req.Method))
 	if c.endpoint.audit == auditedAfter {
 		c.auditAfter()
 	}

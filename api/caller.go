@@ -45,7 +45,7 @@ func (c caller) checkStillValid(r state.Reader) error {
 	}
 	now, ok := state.Get[model.ApplicationKeyRow](r, c.key.ID)
 	if !ok || now.TokenHash != c.key.TokenHash || now.SecretHash != c.key.SecretHash || now.Group != c.key.Group ||
-		!now.Expires.IsZero() && !r.Now().Before(now.Expires) || !lookup.OrganizationThere(r, now.OrgID) {
+		(!now.Expires.IsZero() && !r.Now().Before(now.Expires)) || !lookup.OrganizationThere(r, now.OrgID) {
 		return unauthenticated()
 	}
 	return nil
@@ -101,7 +101,7 @@ func (c *call) wantsNewest() bool {
 func (s *Server) recognize(c *call, local *state.View, creds auth.Credentials) (view *state.View, err error) {
 	ctx := c.req.Context()
 	c.caller, err = s.identify(c, local, creds)
-	if err != nil && model.CodeOf(err) != model.Unauthenticated || c.stale() || err == nil && !c.wantsNewest() {
+	if (err != nil && model.CodeOf(err) != model.Unauthenticated) || c.stale() || (err == nil && !c.wantsNewest()) {
 		return local, err
 	}
 	newest, viewErr := s.cfg.Store.View(ctx)

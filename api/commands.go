@@ -31,7 +31,7 @@ func (at scope) mayExecute(r state.Reader, envID, hostID string) bool {
 		return false
 	}
 	_, exists := state.Get[model.HostRow](r, hostID)
-	return at.grants.mayEverywhere(auth.ReadSecret) || exists && at.sees(r, false).Secrets(plan.HostSecrets(r, hostID))
+	return at.grants.mayEverywhere(auth.ReadSecret) || (exists && at.sees(r, false).Secrets(plan.HostSecrets(r, hostID)))
 }
 
 func runOnHost(c *call, tx *state.Tx, at scope, cmd model.HostCommand) (any, error) {
@@ -50,7 +50,7 @@ func auditedCommand(r state.Reader, ro *model.RolloutRow, hosts []*model.HostRow
 	}
 	cmd := ro.Action.HostCommand
 	for _, h := range hosts {
-		if len(cmd.Argv) > 1 || len(cmd.Argv) == 1 && cmd.Argv[0] != cmd.Program() {
+		if len(cmd.Argv) > 1 || (len(cmd.Argv) == 1 && cmd.Argv[0] != cmd.Program()) {
 			cmd.Argv = plan.MaskTexts(r, h.ID, cmd.Argv...)
 		}
 	}

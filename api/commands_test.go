@@ -74,7 +74,7 @@ func TestCommandsAndFakeLiveOutputNeedTheRightToSeeSecrets(t *testing.T) {
 		{"uma", "PUT", inAcme + "/jobs/j/_run", "", 200, "", "printed"},
 		{"uma", "PUT", ro + "/_retry", "", 200, "running", "printed"},
 	} {
-		if a := w.act(c.who, c.method, c.path, c.body); a.status != c.status || !strings.Contains(a.body, c.want) || c.not != "-" && strings.Contains(a.body, c.not) {
+		if a := w.act(c.who, c.method, c.path, c.body); a.status != c.status || !strings.Contains(a.body, c.want) || (c.not != "-" && strings.Contains(a.body, c.not)) {
 			t.Errorf("%s %s as %s: %d %s", c.method, c.path, c.who, a.status, a.body)
 		}
 	}

@@ -160,7 +160,7 @@ func TestConcurrentCreates(t *testing.T) {
 			for _, a := range got {
 				if a.status < 300 {
 					won++
-				} else if a.status != 409 || !strings.Contains(a.errors(t), `"same"`) && !strings.Contains(a.errors(t), `"one"`) {
+				} else if a.status != 409 || (!strings.Contains(a.errors(t), `"same"`) && !strings.Contains(a.errors(t), `"one"`)) {
 					t.Errorf("%s, %s: %d %s", noun, what, a.status, a.body)
 				}
 			}

@@ -125,7 +125,7 @@ func storedEndpoints(t model.Type, of orchestrate.AnyStoredType) map[string]endp
 		need = auth.Design
 	}
 	respond := func(c *call, doc any, err error) (any, error) {
-		c.showsSecret = c.showsSecret || err == nil && of.ShowsSecret(doc)
+		c.showsSecret = c.showsSecret || (err == nil && of.ShowsSecret(doc))
 		return doc, err
 	}
 	// Some objects receive events, which report on the whole organization: callers who may not see all of it may not create them.

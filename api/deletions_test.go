@@ -258,7 +258,7 @@ func TestDeleteOrganizationInBackground(t *testing.T) {
 	}
 	s.waitDeleted()
 	err := state.Rows(s.db.Local(), func(r state.RawRow) error {
-		if !strings.HasPrefix(r.Table, "_") && r.Table != "usage" && strings.Contains(fmt.Sprint(r.Key, r.Ranges, string(r.Value)), org) || r.Table == "_datakey" && r.Key == org {
+		if (!strings.HasPrefix(r.Table, "_") && r.Table != "usage" && strings.Contains(fmt.Sprint(r.Key, r.Ranges, string(r.Value)), org)) || (r.Table == "_datakey" && r.Key == org) {
 			t.Errorf("a row of %s is left: %s %v %s", r.Table, r.Key, r.Ranges, r.Value)
 		}
 		return nil

@@ -33,7 +33,7 @@ func (w *waitingList) Pending(_ context.Context, _, envID string, codes []string
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return slices.DeleteFunc(slices.Clone(w.all), func(c orchestrate.Candidate) bool {
-		return c.EnvID != envID || codes != nil && !slices.Contains(codes, c.Code)
+		return c.EnvID != envID || (codes != nil && !slices.Contains(codes, c.Code))
 	}), nil
 }
 

@@ -292,7 +292,7 @@ func (c *call) packagesOf(r state.Reader, hostID, pattern string) (found []patch
 	if security || c.query.Get("updates") == "true" {
 		return slices.DeleteFunc(inventory.UpdatesAt(r, hostID, r.Now()).Packages, func(p patch.Update) bool {
 			matches, _ := path.Match(pattern, p.Name) // the caller has checked the pattern
-			return !matches || security && !p.Security
+			return !matches || (security && !p.Security)
 		})
 	}
 	for name, installed := range inventory.PackagesOf(r, hostID).Matching(pattern).All() {

@@ -78,7 +78,7 @@ func siteForEveryWrite(t *testing.T, change ...func(*api.Config)) (s *site, rout
 	runs := s.seedRuns()
 	seeded["request"] = s.seedRequest()
 	for _, r := range spec.Routes() {
-		if !r.Built() || r.Name == "host.preview" || r.Name == "organizations.export" || r.Method == spec.GET && !strings.Contains(r.Name, ".link.") && r.Name != "links.show" {
+		if !r.Built() || r.Name == "host.preview" || r.Name == "organizations.export" || (r.Method == spec.GET && !strings.Contains(r.Name, ".link.") && r.Name != "links.show") {
 			continue
 		}
 		for param, name := range seeded {

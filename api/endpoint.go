@@ -84,7 +84,7 @@ const (
 
 // changes reports whether a request with this method may change something.
 func (e *endpoint) changes(method string) bool {
-	return e.write != nil || e.audit > changesNothing || e.audit == unaudited && !isRead(method)
+	return e.write != nil || e.audit > changesNothing || (e.audit == unaudited && !isRead(method))
 }
 
 // missing returns what the endpoint of a route lacks, "" for nothing.

@@ -34,7 +34,7 @@ func TestEndpointsReadTheDeclaredKindOfBody(t *testing.T) {
 		kind := all[r.Name].body
 		declared := r.Body.Type
 		isJSON := kind != noBody && kind != textBody && kind != streamBody && !kind.isUpload()
-		if kind.isUpload() != (r.Body.Media == spec.MediaForm) || isJSON != (declared != nil) || isJSON && (kind == listBody) != (declared.Kind() == reflect.Slice) {
+		if kind.isUpload() != (r.Body.Media == spec.MediaForm) || isJSON != (declared != nil) || (isJSON && (kind == listBody) != (declared.Kind() == reflect.Slice)) {
 			t.Errorf("%s declares the body %q, and reads one of kind %d", r.Name, r.Body, kind)
 		}
 	}

@@ -137,7 +137,7 @@ func (c *call) organization(r state.Reader, row *model.OrganizationRow) model.Or
 	if c.show(role).Obfuscate {
 		doc.Access = nil
 	}
-	c.showsSecret = c.showsSecret || role.May(auth.Manage) && doc.Access != nil
+	c.showsSecret = c.showsSecret || (role.May(auth.Manage) && doc.Access != nil)
 	if !role.May(auth.Manage) {
 		doc.Access = nil
 		var visible []string

@@ -95,7 +95,7 @@ func listEvents(c *call, view *state.View, _ scope) (any, error) {
 	}
 	f.at = eventCursor{view.Epoch(), state.EventsStart(view).Index, allEvents}
 	switch {
-	case after == "now" || after == "" && stream:
+	case after == "now" || (after == "" && stream):
 		f.at.index = view.Index()
 	case after != "":
 		var err error

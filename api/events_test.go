@@ -270,7 +270,7 @@ func TestEventStreamEnds(t *testing.T) {
 		}
 		return false
 	}
-	if got, _ := s.sse(ctx, acmeEvents, "", never, "Authorization", "", spec.HeaderAppKey, key.Token); ctx.Err() != nil || kinds(got) != "" && strings.Contains(kinds(got), "applicationkey.deleted") {
+	if got, _ := s.sse(ctx, acmeEvents, "", never, "Authorization", "", spec.HeaderAppKey, key.Token); ctx.Err() != nil || (kinds(got) != "" && strings.Contains(kinds(got), "applicationkey.deleted")) {
 		t.Errorf("after the key was revoked: %v, %v", got, ctx.Err())
 	}
 	s.sse(ctx, acmeEvents, "", func([]spec.Event) bool { end(); return false })

@@ -29,7 +29,7 @@ func (w *hostileSite) tryFields(t *testing.T) {
 		path := w.path(r, func(_, v string) string { return v })
 		doc := w.document(r, path)
 		for j, m := range mutated(doc, "") {
-			if (i+j)%4 != 0 || !w.exhaustive && (i+j)%32 != 0 { // all 19,000 take 10 s
+			if (i+j)%4 != 0 || (!w.exhaustive && (i+j)%32 != 0) { // all 19,000 take 10 s
 				continue
 			}
 			body, err := json.Marshal(m.doc)

@@ -75,7 +75,7 @@ func FuzzRoutes(f *testing.F) {
 			headers = append(headers, "Content-Encoding", kind)
 		}
 		a := w.send(r.Method, path, body, headers...)
-		if a.Code >= 500 && a.Code != http.StatusNotImplemented || a.Code >= 400 && len(problem(a)) < 10 {
+		if (a.Code >= 500 && a.Code != http.StatusNotImplemented) || (a.Code >= 400 && len(problem(a)) < 10) {
 			t.Fatalf("%s %s: %d %.500s", r.Method, path, a.Code, a.Body)
 		}
 	})

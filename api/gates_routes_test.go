@@ -57,7 +57,7 @@ func (p *probe) note(tx *state.Tx) bool {
 		work := c.Table == "machinework" && c.New != nil && !strings.Contains(string(c.New), `"do":"create"`) && !strings.Contains(string(c.New), `"do":"attach"`)
 		queued := c.Old == nil && slices.Contains([]string{"change", "deferredplan", "execution", "rollout", "rollouthost"}, c.Table)
 		retried := c.Table == "rollout" && c.Old != nil && !strings.Contains(string(c.Old), `"attempt"`) && strings.Contains(string(c.New), `"attempt"`)
-		if p.on && (work || queued || retried || c.Table == (*model.InstanceRow)(nil).Table() && c.New == nil) {
+		if p.on && (work || queued || retried || (c.Table == (*model.InstanceRow)(nil).Table() && c.New == nil)) {
 			p.reached = append(p.reached, c.Table)
 		}
 	}
@@ -151,7 +151,7 @@ func TestNoRouteGoesAroundAGate(t *testing.T) {
 	send := func(r spec.Route) answer {
 		e, own := samples[r.Name]
 		switch {
-		case !own || r.Level != "" && r.Level != "application":
+		case !own || (r.Level != "" && r.Level != "application"):
 			return s.tryWith(r, "")
 		case r.Body.Media == spec.MediaForm:
 			body, kind := form("file", e.body)

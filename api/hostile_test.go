@@ -190,7 +190,7 @@ func (w *hostileSite) bodies(t *testing.T) {
 		path := w.path(r, func(_, v string) string { return v })
 		check := w.unchanged(r.Name)
 		for j, c := range kinds[takes(r)] {
-			if !w.exhaustive && (i+j)%8 != 0 || c.status == 413 && (i+j)%2 != 0 { // large bodies take long, so each route gets only half of them
+			if (!w.exhaustive && (i+j)%8 != 0) || (c.status == 413 && (i+j)%2 != 0) { // large bodies take long, so each route gets only half of them
 				continue
 			}
 			if r.Name == "trees.content.set" && c.status == 413 { // an archive may be larger than a file
@@ -227,7 +227,7 @@ func (w *hostileSite) names(t *testing.T) {
 		check := w.unchanged(r.Name)
 		for j, name := range []string{"a\x00b", "\xc0\xaf", "../../etc/passwd", "..", ".", "%", "%2e%2e", strings.Repeat("/", 5000), strings.Repeat("/", 10_000), strings.Repeat("n", 300), "a\nb", " "} {
 			for k, place := range keys {
-				if (i+j+k)%3 != 0 || !w.exhaustive && (i+j+k)%9 != 0 { // each route gets a third of the names
+				if (i+j+k)%3 != 0 || (!w.exhaustive && (i+j+k)%9 != 0) { // each route gets a third of the names
 					continue
 				}
 				if _, common := commonNames()[place]; common && place != "flavor" {
@@ -247,7 +247,7 @@ func (w *hostileSite) names(t *testing.T) {
 				}
 				a := w.send(r.Method, path, body, headers...)
 				statuses[a.Code]++
-				if text := problem(a); a.Code < 400 || a.Code >= 500 && a.Code != http.StatusNotImplemented || len(text) < 10 {
+				if text := problem(a); a.Code < 400 || (a.Code >= 500 && a.Code != http.StatusNotImplemented) || len(text) < 10 {
 					t.Errorf("%s %.200s with %.20q for {%s}: %d %.300s", r.Method, path, name, place, a.Code, a.Body)
 				}
 			}
@@ -273,7 +273,7 @@ func (w *hostileSite) queries(t *testing.T) {
 		if r.Method != spec.GET {
 			path = w.path(r, func(_, v string) string { return absent(v) })
 		}
-		if r.Method != spec.GET && len(placeholders(r.Pattern)) == 0 || r.Name == "events.list" || r.Name == "organizations.events.list" || r.Name == "cluster.snapshot.save" {
+		if (r.Method != spec.GET && len(placeholders(r.Pattern)) == 0) || r.Name == "events.list" || r.Name == "organizations.events.list" || r.Name == "cluster.snapshot.save" {
 			continue // these are streams, or have no name in the path
 		}
 		check := w.unchanged(r.Name)
@@ -283,7 +283,7 @@ func (w *hostileSite) queries(t *testing.T) {
 			}
 			tried++
 			a := w.send(r.Method, path+"?"+q, "")
-			if a.Code >= 500 && a.Code != http.StatusNotImplemented || a.Code >= 400 && len(problem(a)) < 10 {
+			if (a.Code >= 500 && a.Code != http.StatusNotImplemented) || (a.Code >= 400 && len(problem(a)) < 10) {
 				t.Errorf("%s %s?%.60s: %d %.300s", r.Method, path, q, a.Code, a.Body)
 			}
 			if _, err := url.ParseQuery(q); err != nil && a.Code < 400 {

@@ -15,7 +15,7 @@ func settingTree(c *call, r state.Reader, at scope) (any, error) {
 	show := c.show(at.role)
 	show.Key = c.query.Get("key")
 	check := func(role auth.Role) {
-		show.NoSecret = show.NoSecret || role.May(auth.Read) && !role.May(auth.ReadSecret)
+		show.NoSecret = show.NoSecret || (role.May(auth.Read) && !role.May(auth.ReadSecret))
 	}
 	for _, e := range lookup.All[model.EnvironmentRow](r, at.org.ID) {
 		check(at.grants.role(e.ID, ""))

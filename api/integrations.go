@@ -61,7 +61,7 @@ func listPrometheusTargets(c *call, r state.Reader, at scope) (any, error) {
 // validAddress returns the address of a host if it is an IP address or a DNS name, and else "". The machine reports it, and ssh would take
 // one that begins with a hyphen for an option.
 func validAddress(h *model.HostSummary) string {
-	if ip, err := netip.ParseAddr(h.Address); err == nil && ip.Zone() == "" || dnsName.MatchString(h.Address) {
+	if ip, err := netip.ParseAddr(h.Address); (err == nil && ip.Zone() == "") || dnsName.MatchString(h.Address) {
 		return h.Address
 	}
 	return ""

@@ -264,7 +264,7 @@ func (w *twoOrganizations) settle(list []testCaller) {
 			uses++
 		}
 		poll.Until(w.t, p.role+" to be known", func() bool {
-			return p.role == "anonymous" || w.ask(p, "GET", "/organizations/", "").Code == http.StatusOK && w.rowsLeft()["lastuse"] >= uses
+			return p.role == "anonymous" || (w.ask(p, "GET", "/organizations/", "").Code == http.StatusOK && w.rowsLeft()["lastuse"] >= uses)
 		})
 	}
 }

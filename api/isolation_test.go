@@ -138,7 +138,7 @@ func knows(p testCaller, r spec.Route) string {
 	switch {
 	case p.site && !strings.Contains(r.Pattern, "{org}") && !strings.HasPrefix(r.Pattern, "/account"):
 		return "users, the cluster and the names of organizations are the site's"
-	case p.org == "acme" && (r.Name == "applications.show" || r.Name == "environments.show" && p.blind == "host"):
+	case p.org == "acme" && (r.Name == "applications.show" || (r.Name == "environments.show" && p.blind == "host")):
 		return "passers-by see applications, and the way to their host"
 	case p.org == "acme" && (r.Name == "inventory.designs.views.show" || r.Name == "inventory.runs.create"):
 		return "passers-by use views and run commands on their own hosts: TestInventoryShowsOnlyWhatCallerMaySee"

@@ -195,7 +195,7 @@ func awaitJob(c *call) (any, error) {
 		return spec.JobResult{Done: true, Result: model.RolloutSkipped}, nil
 	}
 	onSelection := c.rollout != nil && c.rollout.Action != nil
-	if !c.flag("wait", false) || c.waitFor == "" && !onSelection && c.ranJob.PipelineRun == "" {
+	if !c.flag("wait", false) || (c.waitFor == "" && !onSelection && c.ranJob.PipelineRun == "") {
 		return spec.JobResult{Done: true}, nil
 	}
 	ctx, cancel := context.WithCancel(c.req.Context())

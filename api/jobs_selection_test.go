@@ -86,7 +86,7 @@ func TestJobRunsEveryAction(t *testing.T) {
 		for _, a := range action.Arguments {
 			if a.Values != nil {
 				arguments = append(arguments, fmt.Sprintf("%q: %q", a.Name, a.Values[0]))
-			} else if a.Required || a.Name == "for" && action.Name != "patch" || a.Name == "argv" {
+			} else if a.Required || (a.Name == "for" && action.Name != "patch") || a.Name == "argv" {
 				arguments = append(arguments, fmt.Sprintf("%q: %s", a.Name, values[a.Name]))
 			}
 		}

@@ -138,7 +138,7 @@ func pullFromLibrary(c *call, tx *state.Tx, at scope, pull spec.Pull) (any, erro
 		return nil, err
 	}
 	was, err := purchased(tx, at, row)
-	if err != nil || !was.Edited && !was.CanPull {
+	if err != nil || (!was.Edited && !was.CanPull) {
 		return was, err
 	}
 	if was.Edited && !pull.ForceUpdate {

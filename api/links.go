@@ -121,7 +121,7 @@ func loggedPath(root, path string) string {
 	path = model.CutText(path, maxLoggedPath)
 	rest := strings.TrimPrefix("/"+strings.TrimLeft(path, "/"), root) // a link with a wrong root is not used up, and so is still a secret
 	word, after, more := strings.Cut(strings.TrimLeft(rest, "/"), "/")
-	if word != "links" && word != "boot" || !more || after == "" {
+	if (word != "links" && word != "boot") || !more || after == "" {
 		return path
 	}
 	return strings.TrimSuffix(path, after) + "..."

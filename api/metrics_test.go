@@ -35,7 +35,7 @@ func (f seededFleet) gauge(org, prefix string) (sum, series int) {
 func (f seededFleet) expectGauges(org string, want map[string]int) {
 	f.t.Helper()
 	for prefix, n := range want {
-		if sum, series := f.gauge(org, prefix); n >= 0 && (sum != n || series == 0) || n < 0 && series > 0 {
+		if sum, series := f.gauge(org, prefix); (n >= 0 && (sum != n || series == 0)) || (n < 0 && series > 0) {
 			f.t.Errorf("%s of %s: %d in %d series, want %d", prefix, org, sum, series, n)
 		}
 	}

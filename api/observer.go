@@ -62,7 +62,7 @@ func (c *call) organizationName() string {
 // traceID returns the trace id of a traceparent header of W3C Trace Context, or "" if the header is not valid.
 func traceID(header string) string {
 	const length = 55 // VERSION-TRACE-PARENT-FLAGS; versions after 00 may have more fields
-	if len(header) < length || len(header) > length && (header[:2] == "00" || header[length] != '-') {
+	if len(header) < length || (len(header) > length && (header[:2] == "00" || header[length] != '-')) {
 		return ""
 	}
 	fields := strings.Split(header[:length], "-")

@@ -132,7 +132,7 @@ func TestOrchestrationNeedsTheRightsOfAllItsOperations(t *testing.T) {
 		{"audra", "PUT", inAcme + "/jobs/j/_run", "", 403, "on which audra may run commands", "-"},
 		{"uma", "PUT", run + "/_restart", `{}`, 200, "RUNNING", "-"},
 	} {
-		if a := w.act(c.who, c.method, c.path, c.body); a.status != c.status || !strings.Contains(a.body, c.want) || c.not != "-" && strings.Contains(a.body, c.not) {
+		if a := w.act(c.who, c.method, c.path, c.body); a.status != c.status || !strings.Contains(a.body, c.want) || (c.not != "-" && strings.Contains(a.body, c.not)) {
 			t.Errorf("%s %s as %s: %d %s", c.method, c.path, c.who, a.status, a.body)
 		}
 	}

@@ -83,7 +83,7 @@ func tasksToPredict(h *model.PlanHost) (tasks []model.Task, shown []*model.PlanT
 		for i, t := range change.Planned {
 			needed = needed || t.Verb == plan.VerbRelease || t.Collection == model.TypePackages || t.Place != ""
 			q := model.Task{Collection: t.Collection, Resource: t.Resource, Verb: t.Verb, Action: t.Action, Purge: t.Purge, Dropped: t.Dropped}
-			if t.Collection != model.TypeUsers && (t.Place == "" || !t.Secret && t.Fail == "") {
+			if t.Collection != model.TypeUsers && (t.Place == "" || (!t.Secret && t.Fail == "")) {
 				q.Want = t.Want
 			}
 			if t.Verb == plan.VerbRelease {

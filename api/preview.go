@@ -36,7 +36,7 @@ func previewTemplate(c *call, view *state.View, _ scope) (any, error) {
 
 // previewApplication returns an application as JSON, as a host would get it. Secrets are masks for everybody.
 func previewApplication(c *call, r state.Reader, at scope, doc spec.Preview) (any, error) {
-	if doc.Template != "" || doc.Context != "" || doc.Delimiter != nil || doc.Application == "" && doc.Document == nil {
+	if doc.Template != "" || doc.Context != "" || doc.Delimiter != nil || (doc.Application == "" && doc.Document == nil) {
 		return nil, model.Errorf(model.Invalid, "to expand an application, give application or document, and no template, context or delimiter")
 	}
 	sees := c.sees(r, at)

@@ -43,7 +43,7 @@ func TestPreview(t *testing.T) {
 	} {
 		var got []byte
 		err := c.as.Call(t.Context(), client.Op{Name: "host.preview", Params: host(), Body: c.doc}, &got)
-		if model.CodeOf(err) != c.code || err == nil && string(got) != c.want {
+		if model.CodeOf(err) != c.code || (err == nil && string(got) != c.want) {
 			t.Errorf("%s: got %q, %v", name, got, err)
 		}
 		if err != nil && (strings.Contains(err.Error(), "hunter2") || !strings.Contains(err.Error(), c.says)) {

@@ -43,7 +43,7 @@ const maxPath = 16 << 10
 func (c *call) find() error {
 	s := c.srv
 	rest, ok := strings.CutPrefix(c.req.URL.EscapedPath(), s.cfg.Root)
-	if !ok || rest != "" && rest[0] != '/' {
+	if !ok || (rest != "" && rest[0] != '/') {
 		return model.Errorf(model.NotFound, "there is nothing at this path: the API is below %s", s.cfg.Root)
 	}
 	if len(rest) > maxPath {
@@ -126,7 +126,7 @@ func (c *call) setDeadlines() error {
 
 // readWait reads the parameter wait. A read waits for changes after its index, a write for its rollout.
 func (r *request) readWait() (time.Duration, error) {
-	if !r.query.Has("wait") || !r.isRead() && r.endpoint.ownWait {
+	if !r.query.Has("wait") || (!r.isRead() && r.endpoint.ownWait) {
 		return 0, nil
 	}
 	text := r.query.Get("wait")

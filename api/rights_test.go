@@ -54,7 +54,7 @@ func TestWritesStayWithinRights(t *testing.T) {
 				want = min(want, 200+want/400*203)
 			}
 			a := s.act(c.who, c.method, path, c.body)
-			if a.status != want || c.status == 403 && c.who == "hana" && strings.Contains(a.body, "vault") {
+			if a.status != want || (c.status == 403 && c.who == "hana" && strings.Contains(a.body, "vault")) {
 				t.Errorf("%s: %s %s %s: %d %s, expected %d", c.who, c.method, path, c.body, a.status, a.body, want)
 			}
 		}

@@ -160,7 +160,7 @@ func (w *hostileSite) tryGroups(t *testing.T) {
 			}
 		}
 	}
-	if shown == 0 || shownOfOrg < 10 && w.exhaustive || shownOfOrg == 0 {
+	if shown == 0 || (shownOfOrg < 10 && w.exhaustive) || shownOfOrg == 0 {
 		t.Error("no response had a secret, so the test checks nothing")
 	}
 	t.Logf("%d requests of %d members, %d responses with a secret that the caller may see", tries, len(members), shown)

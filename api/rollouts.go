@@ -47,7 +47,7 @@ func (c *call) rollouts(r state.Reader, at scope) rollout.Viewer {
 	return rollout.Viewer{
 		State: r, OrgID: at.org.ID, MayRead: may(auth.Read), MayOperate: may(auth.Operate), See: c.sees(r, at),
 		MayExecute: func(envID, hostID string) bool { return at.mayExecute(r, envID, hostID) },
-		Uniform:    top == auth.Admin || top.May(auth.Read) && len(at.grants.groups) == 1,
+		Uniform:    top == auth.Admin || (top.May(auth.Read) && len(at.grants.groups) == 1),
 		MayEdit: func(e *model.Edit) bool {
 			if e.AppID != "" {
 				return top.May(auth.Design) && (len(e.Keys) == 0 || at.roleAt(r, e.Owner).May(auth.Operate))

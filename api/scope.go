@@ -121,7 +121,7 @@ func (c *call) scope(r state.Reader) (at scope, err error) {
 
 // checkVisible returns the same NotFound error for an object that does not exist and for one that the caller may not see.
 func checkVisible(err error, role auth.Role, text string, names ...any) error {
-	if err == nil && role.May(auth.SeeName) || err != nil && model.CodeOf(err) != model.NotFound {
+	if (err == nil && role.May(auth.SeeName)) || (err != nil && model.CodeOf(err) != model.NotFound) {
 		return err
 	}
 	return model.Errorf(model.NotFound, text, names...)

@@ -29,7 +29,7 @@ func (c *call) checkSecrecy(tx *state.Tx, at scope) error {
 		c.addWarnings([]string{key + " stops being secret, like other settings with this key: delete them, or give them a schema with \"secret\": true"})
 	}
 	_, ofAll := at.grants.groups[at.org.ID]
-	if top == auth.Admin || c.endpoint.copies || len(at.grants.groups) == 1 && ofAll {
+	if top == auth.Admin || c.endpoint.copies || (len(at.grants.groups) == 1 && ofAll) {
 		return nil // the caller has the same rights everywhere, or copies what it can read
 	}
 	for _, l := range orchestrate.AddedLinks(tx) {
@@ -40,7 +40,7 @@ func (c *call) checkSecrecy(tx *state.Tx, at scope) error {
 		if err != nil {
 			return err
 		}
-		if !there.May(auth.Read) || at.role.May(auth.ReadSecret) && !there.May(auth.ReadSecret) {
+		if !there.May(auth.Read) || (at.role.May(auth.ReadSecret) && !there.May(auth.ReadSecret)) {
 			return model.Errorf(model.Forbidden, "setting %q: you may not read the target %s: link to a setting that you may read", l.New.Name, l.New.Link)
 		}
 	}
@@ -57,7 +57,7 @@ func (c *call) checkPowerWrites(tx *state.Tx, at scope) error {
 	for _, e := range state.Changed[model.SettingRow](tx) {
 		row := cmp.Or(e.New, e.Old)
 		same := e.Old != nil && e.New != nil && e.Old.Link == e.New.Link && e.Old.Property == e.New.Property && string(e.Old.Value) == string(e.New.Value)
-		if !strings.HasPrefix(row.Name, model.PowerPrefix) || same || orchestrate.IsMovedLink(e) && !c.endpoint.setsLinks {
+		if !strings.HasPrefix(row.Name, model.PowerPrefix) || same || (orchestrate.IsMovedLink(e) && !c.endpoint.setsLinks) {
 			continue
 		}
 		if e.New != nil && e.New.Kind() == model.SettingLink { // its target could be linked to any secret later
@@ -172,14 +172,14 @@ func linkRole(r state.Reader, at scope, link string) (auth.Role, error) {
 // sees returns what the caller may see of settings. Everything that shows values, or strings in which some may be, asks it.
 func (c *call) sees(r state.Reader, at scope) plan.See {
 	// A response without secrets has nothing to obfuscate; it would only lose the errors and outputs of tasks.
-	return at.sees(r, c.maskSecrets || c.endpoint.secrets != noSecrets && c.flag("obfuscate", false))
+	return at.sees(r, c.maskSecrets || (c.endpoint.secrets != noSecrets && c.flag("obfuscate", false)))
 }
 
 // sees returns which settings the rights allow to see. If masked, they include no secrets.
 func (at scope) sees(r state.Reader, masked bool) plan.See {
 	return func(o model.Owner, secret bool) bool {
 		role := at.roleAt(r, o)
-		return role.May(auth.Read) && (!secret || !masked && role.May(auth.ReadSecret))
+		return role.May(auth.Read) && (!secret || (!masked && role.May(auth.ReadSecret)))
 	}
 }
 

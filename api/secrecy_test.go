@@ -227,7 +227,7 @@ func TestPasswordOfABMCGoesToNoAddressOfAUserWhoMayNotSeeIt(t *testing.T) {
 		{"dora", "PUT", own + "power.address", evil, false},
 	} {
 		a := s.act(c.who, c.method, c.path, c.body)
-		if c.refused && (a.status != 403 || !strings.Contains(a.body, "power.")) || !c.refused && a.status >= 300 {
+		if (c.refused && (a.status != 403 || !strings.Contains(a.body, "power."))) || (!c.refused && a.status >= 300) {
 			t.Errorf("%+v: %d %s", c, a.status, a.body)
 		}
 	}

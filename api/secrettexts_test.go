@@ -254,7 +254,7 @@ func TestSecretOfTheOrganizationIsHiddenFromUsersOfOneHost(t *testing.T) {
 		{"PUT", web1 + "/machine/_reenroll", "", 403, 200},
 	} {
 		for who, want := range map[string]int{"hana": c.hana, "emil": c.hana, "uwe": c.uwe} {
-			if a := s.act(who, c.method, c.path, c.body); a.status != want || who != "uwe" && strings.Contains(a.body, "s3cret") {
+			if a := s.act(who, c.method, c.path, c.body); a.status != want || (who != "uwe" && strings.Contains(a.body, "s3cret")) {
 				t.Errorf("%s: %s %s: %d %s, want %d", who, c.method, c.path, a.status, a.body, want)
 			}
 		}
@@ -335,7 +335,7 @@ func TestSecretFieldsInsideAValueAreMasked(t *testing.T) {
 			for _, flags := range []string{"", "?obfuscate=true"} {
 				a := s.act(who, "GET", path+flags, "")
 				hidden := who != "uwe" || flags != "" || strings.HasSuffix(path, "/audit/")
-				if a.status != 200 && a.status != 403 || strings.Contains(a.body, "s3cret") == hidden {
+				if (a.status != 200 && a.status != 403) || strings.Contains(a.body, "s3cret") == hidden {
 					t.Errorf("%s reads %s: %d %.300s", who, path+flags, a.status, a.body[max(strings.Index(a.body, "s3cret")-150, 0):])
 				}
 				if a.status == 200 && !strings.HasSuffix(path, "/audit/") && !strings.Contains(a.body, "bob") {

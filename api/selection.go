@@ -37,7 +37,7 @@ func (c *call) fleetAccess(r state.Reader, at scope) fleet.Access {
 	secrets := access.Secrets
 	access.Secrets = func(envID, hostID string) bool {
 		may := !masked && secrets(envID, hostID)
-		c.showsSecret = c.showsSecret || may && c.isRead()
+		c.showsSecret = c.showsSecret || (may && c.isRead())
 		return may
 	}
 	return access

@@ -114,7 +114,7 @@ func explainSettings(c *call, r state.Reader, at scope) (any, error) {
 		if err != nil && model.CodeOf(err) != model.NotFound {
 			return nil, err
 		}
-		c.showsSecret = c.showsSecret || e.Secret && at.role.May(auth.ReadSecret) && !c.maskSecrets && !c.flag("obfuscate", false)
+		c.showsSecret = c.showsSecret || (e.Secret && at.role.May(auth.ReadSecret) && !c.maskSecrets && !c.flag("obfuscate", false))
 		all = append(all, e)
 	}
 	return list(all), nil

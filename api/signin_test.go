@@ -82,7 +82,7 @@ func TestSessionAloneCannotChangeHowAccountLogsIn(t *testing.T) {
 	}
 	var last spec.Route
 	for _, r := range spec.Routes() {
-		if r.Method == "GET" || r.Public || !r.Built() || slices.Contains(harmless, r.Name) || !strings.HasPrefix(r.Path, "/account") && !strings.HasPrefix(r.Path, "/users") {
+		if r.Method == "GET" || r.Public || !r.Built() || slices.Contains(harmless, r.Name) || (!strings.HasPrefix(r.Path, "/account") && !strings.HasPrefix(r.Path, "/users")) {
 			continue
 		}
 		for _, user := range []string{"root", "admin"} {

@@ -109,7 +109,7 @@ func TestRequestSmuggling(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			statuses, bodies := s.onTheWire(c.text)
 			got := append(statuses, 0)[0]
-			if got != c.first && !(c.first == 400 && got == 0 && strings.Contains(name, "chunk")) || len(statuses) > c.most || !strings.Contains(strings.Join(bodies, "\n"), c.want) {
+			if (got != c.first && !(c.first == 400 && got == 0 && strings.Contains(name, "chunk"))) || len(statuses) > c.most || !strings.Contains(strings.Join(bodies, "\n"), c.want) {
 				t.Errorf("%v %.300q, want %d, at most %d responses, and %q", statuses, bodies, c.first, c.most, c.want)
 			}
 			for _, status := range statuses {

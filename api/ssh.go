@@ -227,7 +227,7 @@ func listHostSessions(c *call, r state.Reader, at scope) (any, error) {
 	open := c.flag("open", false)
 	var docs []model.HostSession
 	for _, row := range state.List[model.HostSessionRow](r, model.ObjectsOf(at.org.ID)) {
-		if env != "" && env != row.Environment || host != "" && host != row.Host || open && !row.Ended.IsZero() {
+		if (env != "" && env != row.Environment) || (host != "" && host != row.Host) || (open && !row.Ended.IsZero()) {
 			continue
 		}
 		doc := row.HostSession
@@ -243,7 +243,7 @@ func listHostSessions(c *call, r state.Reader, at scope) (any, error) {
 // visibleSession returns the session in the path, if it is the caller's or on a host that the caller administers. Error: NotFound.
 func (c *call) visibleSession(r state.Reader, at scope) (*model.HostSessionRow, error) {
 	row, ok := state.Get[model.HostSessionRow](r, c.params["id"])
-	if !ok || row.OrgID != at.org.ID || row.CallerID != c.caller.party() && !administers(r, at, row) {
+	if !ok || row.OrgID != at.org.ID || (row.CallerID != c.caller.party() && !administers(r, at, row)) {
 		return nil, model.Errorf(model.NotFound, "there is no session %.40q: see muster host session list", c.params["id"])
 	}
 	return row, nil

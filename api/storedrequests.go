@@ -44,13 +44,13 @@ func (c *call) ownsRequest(r state.Reader, row *model.StoredRequestRow) bool {
 
 // mayAtRequest reports whether the caller is allowed an action where a request was made, and in all environments whose gates hold it.
 func (at scope) mayAtRequest(row *model.StoredRequestRow, action auth.Action) bool {
-	return at.grants.role(row.EnvID, row.HostID).May(action) && (row.HostID != "" && len(row.Gated) == 1 && row.Gated[0] == row.EnvID || at.mayInAll(row.Gated, action))
+	return at.grants.role(row.EnvID, row.HostID).May(action) && ((row.HostID != "" && len(row.Gated) == 1 && row.Gated[0] == row.EnvID) || at.mayInAll(row.Gated, action))
 }
 
 // visibleRequest returns the request in the path. Error: NotFound, also if the caller may not see it.
 func (c *call) visibleRequest(r state.Reader, at scope) (*model.StoredRequestRow, error) {
 	row, ok := state.Get[model.StoredRequestRow](r, model.StoredRequestKey(at.org.ID, c.params["request"]))
-	if !ok || !c.ownsRequest(r, row) && !at.mayAtRequest(row, auth.Read) {
+	if !ok || (!c.ownsRequest(r, row) && !at.mayAtRequest(row, auth.Read)) {
 		return nil, model.Errorf(model.NotFound, "there is no such request: use an id from muster rollout requests")
 	}
 	return row, nil
@@ -82,7 +82,7 @@ func listRequests(c *call, r state.Reader, at scope) (any, error) {
 	var docs []model.StoredRequest
 	for _, row := range gate.List(r, at.org.ID) {
 		now, _ := gate.StateOf(r, row)
-		if (want == "" || want == now || want == "open" && now.Open()) && (c.ownsRequest(r, row) || at.mayAtRequest(row, auth.Read)) {
+		if (want == "" || want == now || (want == "open" && now.Open())) && (c.ownsRequest(r, row) || at.mayAtRequest(row, auth.Read)) {
 			docs = append(docs, c.describeRequest(r, at, row))
 		}
 	}

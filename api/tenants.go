@@ -53,7 +53,7 @@ func suspend(c *call, tx *state.Tx, _ scope, doc model.Suspension) (any, error) 
 
 // checkNotSuspended returns Forbidden with the reason if an organization is suspended. Call it only for callers who may see the organization.
 func (c *call) checkNotSuspended(o *model.OrganizationRow) error {
-	if o.Suspended == nil || c.endpoint.whileSuspended && c.caller.admin() {
+	if o.Suspended == nil || (c.endpoint.whileSuspended && c.caller.admin()) {
 		return nil
 	}
 	return suspendedError{model.Errorf(model.Forbidden, "organization %q is suspended: %s", o.Name, o.Suspended.Reason)}

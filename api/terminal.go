@@ -41,7 +41,7 @@ type terminalStatus struct {
 
 // parseTerminalRequest returns an error for anything but a confirmation or a size within the limits.
 func parseTerminalRequest(message []byte) (r terminalRequest, err error) {
-	if json.Unmarshal(message, &r) != nil || !r.Shown && !r.hasSize() {
+	if json.Unmarshal(message, &r) != nil || (!r.Shown && !r.hasSize()) {
 		return r, errors.New("the page sent an invalid message")
 	}
 	return r, nil

@@ -89,7 +89,7 @@ func (t *timeline) addEdits() {
 	t.scan(auditLog(t.at), func(l state.LogRecord) {
 		rec, err := model.DecodeAudit(l.Data)
 		ro := rollouts[rec.Request]
-		if err != nil || rec.Read || rec.HostID != t.at.host.ID && (ro == nil || ro.Action != nil) || !filter.may(rec.EnvID, rec.HostID) {
+		if err != nil || rec.Read || (rec.HostID != t.at.host.ID && (ro == nil || ro.Action != nil)) || !filter.may(rec.EnvID, rec.HostID) {
 			return
 		}
 		if strings.HasPrefix(rec.Message, installerAudit) { // its reports are entries of the provisioning
@@ -158,7 +158,7 @@ func (t *timeline) addChanges() {
 	from := len(t.entries)
 	defer func() { slices.Reverse(t.entries[from:]) }()
 	for c := range agents.NewestChanges(t.r, t.at.host.ID, 0) {
-		if len(t.entries)-from == t.q.most || t.q.kind != "" && t.q.kind != spec.TimelineChange {
+		if len(t.entries)-from == t.q.most || (t.q.kind != "" && t.q.kind != spec.TimelineChange) {
 			return
 		}
 		e := spec.TimelineEntry{Kind: spec.TimelineChange, Actor: c.Actor, Change: &c.OrderNum, Result: "succeeded"}

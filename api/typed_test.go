@@ -61,10 +61,10 @@ func TestHandlersDecodeTheDeclaredBodies(t *testing.T) {
 		path := w.existingPath(r)
 		valid := w.document(r, path)
 		for name, f := range jsonFields(r.Body.Type) {
-			if kind := f.Type.Kind(); kind != reflect.String && kind != reflect.Int && kind != reflect.Slice || f.Type == reflect.TypeFor[json.RawMessage]() {
+			if kind := f.Type.Kind(); (kind != reflect.String && kind != reflect.Int && kind != reflect.Slice) || f.Type == reflect.TypeFor[json.RawMessage]() {
 				continue
 			}
-			if isReadOnly(t, r.Body.Type, name) || r.Method == spec.PUT && (name == "settings" || name == "applications") { // only read on creation
+			if isReadOnly(t, r.Body.Type, name) || (r.Method == spec.PUT && (name == "settings" || name == "applications")) { // only read on creation
 				continue
 			}
 			doc := maps.Clone(valid)

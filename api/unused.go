@@ -113,7 +113,7 @@ func describes(given, stored any) bool {
 		return slices.EqualFunc(sortedByName(given), sortedByName(have), describes)
 	}
 	isEmpty := func(v any) bool { return v == nil || reflect.ValueOf(v).IsZero() }
-	return given == model.MaskText || given == stored || isEmpty(given) && isEmpty(stored)
+	return given == model.MaskText || given == stored || (isEmpty(given) && isEmpty(stored))
 }
 
 // sortedByName sorts a list of names, or of objects with names or keys.

@@ -107,7 +107,7 @@ func (c *call) verifyPassword(password string) error {
 
 // maySetPassword refuses callers other than the user in the path and administrators of the site.
 func (c *call) maySetPassword() error {
-	if c.caller.admin() || c.caller.user != nil && c.caller.user.Username == c.params["name"] {
+	if c.caller.admin() || (c.caller.user != nil && c.caller.user.Username == c.params["name"]) {
 		return nil
 	}
 	return model.Errorf(model.Forbidden, "only an administrator of the site may set another user's password")

@@ -56,7 +56,7 @@ func TestPublishedClientFormats(t *testing.T) {
 	} {
 		a := s.raw(c.method, c.path, c.body)
 		part, partly := strings.CutPrefix(c.want, "...")
-		if a.status != c.status || !partly && a.body != c.want || !strings.Contains(a.body, part) {
+		if a.status != c.status || (!partly && a.body != c.want) || !strings.Contains(a.body, part) {
 			t.Errorf("%s %s: %d %q, want %d %q", c.method, c.path, a.status, a.body, c.status, c.want)
 		}
 		if a.status/100 == 3 {

@@ -125,7 +125,7 @@ func TestReplayNeedsRights(t *testing.T) {
 		}
 		c.then(who)
 		again := s.keyed(c.method, c.path, c.body, key, "Authorization", auth)
-		if again.status != c.status || c.status < 300 && again.body != first.body || c.status >= 300 && len(again.errors(t)) < 10 {
+		if again.status != c.status || (c.status < 300 && again.body != first.body) || (c.status >= 300 && len(again.errors(t)) < 10) {
 			t.Errorf("%s: %d %s, again %d %s, want %d", c.name, first.status, first.body, again.status, again.body, c.status)
 		}
 		if c.status >= 300 && (strings.Contains(again.body, "s3cret") || strings.Contains(again.body, "secretKey") || again.header.Get(spec.HeaderReplayed) != "") {
@@ -204,7 +204,7 @@ func TestStoredAnswersHoldNoSecret(t *testing.T) {
 		found++
 	}
 	for _, secret := range []string{key.Token, "hunter2", aKey, "zoe"} {
-		if strings.Contains(dump.String(), secret) || strings.Contains(s.log.String(), secret) && secret != "zoe" {
+		if strings.Contains(dump.String(), secret) || (strings.Contains(s.log.String(), secret) && secret != "zoe") {
 			t.Errorf("%q is kept or logged", secret)
 		}
 	}

@@ -30,7 +30,7 @@ func TestMemberVotesAfterStabilization(t *testing.T) {
 		if err != nil || len(s.Members) != 2 {
 			return false
 		}
-		listens = listens || s.Members[0].Name == "late" && !s.Members[0].Voter && s.Members[0].Applied > 0
+		listens = listens || (s.Members[0].Name == "late" && !s.Members[0].Voter && s.Members[0].Applied > 0)
 		return s.Voters == 2
 	})
 	if took := time.Since(begun); took < stable || !listens {

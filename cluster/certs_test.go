@@ -146,7 +146,7 @@ func TestNodesElectLeaderAfterAllCertificatesExpired(t *testing.T) {
 	}
 	c.WaitVoters(3)
 	for i, n := range c.Nodes() {
-		if err := n.Update(t.Context(), put("x", i)); err != nil || len(n.Warnings()) > 0 && strings.Contains(n.Warnings()[0], "certificate") {
+		if err := n.Update(t.Context(), put("x", i)); err != nil || (len(n.Warnings()) > 0 && strings.Contains(n.Warnings()[0], "certificate")) {
 			t.Errorf("%s: %v, %q", n.Name(), err, n.Warnings())
 		}
 	}

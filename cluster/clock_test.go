@@ -97,7 +97,7 @@ func TestTimeThatIsAheadIsReportedAndCanBeReset(t *testing.T) {
 	expectProblem := func(text string) {
 		t.Helper()
 		s, err := c.Node(f).Status(t.Context())
-		if got := strings.Join(s.Problems, "\n"); err != nil || !strings.Contains(got, text) || (got == "") != (text == "") || got != "" && s.Healthy {
+		if got := strings.Join(s.Problems, "\n"); err != nil || !strings.Contains(got, text) || (got == "") != (text == "") || (got != "" && s.Healthy) {
 			t.Errorf("the status is %+v, %v; want the problem %q", s, err, text)
 		}
 	}

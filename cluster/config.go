@@ -121,7 +121,7 @@ func CheckAddress(addr string) error {
 	if err != nil {
 		return fmt.Errorf("%q is no address with a port: %s", addr, form)
 	}
-	if ip, err := netip.ParseAddr(host); host == "" || err == nil && ip.IsUnspecified() {
+	if ip, err := netip.ParseAddr(host); host == "" || (err == nil && ip.IsUnspecified()) {
 		return fmt.Errorf("%q names no machine: %s", addr, form)
 	}
 	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {

@@ -83,7 +83,7 @@ func (c *faultInjector) repeat(ctx context.Context, n *cluster.Node, object stri
 			return err
 		}
 		s := observe(v, object)
-		if in.kind == opAppend || in.kind == opWrite && s.register != in.value || in.kind == opEdit && !strings.HasSuffix(s.list, last) {
+		if in.kind == opAppend || (in.kind == opWrite && s.register != in.value) || (in.kind == opEdit && !strings.HasSuffix(s.list, last)) {
 			var again observation
 			return n.Update(ctx, perform(object, in, "", &again))
 		}

@@ -78,7 +78,7 @@ func TestCheckerDetectsInjectedFaults(t *testing.T) {
 	names := 0
 	for _, fault := range []string{"", "stale read", "lost write", "doubled write"} {
 		for _, kind := range []opKind{opWrite, opAppend, opEdit} {
-			if fault == "" && kind != opWrite || fault == "stale read" && kind == opEdit {
+			if (fault == "" && kind != opWrite) || (fault == "stale read" && kind == opEdit) {
 				continue
 			}
 			t.Run(fmt.Sprintf("%s %s", fault, kind), func(t *testing.T) {

@@ -119,7 +119,7 @@ var objectModel = porcupine.Model{
 		s := before.(object)
 		in := input.(operation)
 		out := output.(observation)
-		if !out.unknown && (out.register != s.register || out.lengthOnly && out.length != strings.Count(s.list, ",") || !out.lengthOnly && out.list != s.list) {
+		if !out.unknown && (out.register != s.register || (out.lengthOnly && out.length != strings.Count(s.list, ",")) || (!out.lengthOnly && out.list != s.list)) {
 			return false, s
 		}
 		value := fmt.Sprintf("%d,", in.value)

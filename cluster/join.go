@@ -285,7 +285,7 @@ func join(ctx context.Context, cfg Config, self peerAddr, instance string) (*ide
 				return ans.identity(cfg.Name)
 			}
 			var me *model.Error
-			if errors.As(err, &me) && me.Code != model.Unavailable || errors.Is(err, pki.ErrOtherCluster) {
+			if (errors.As(err, &me) && me.Code != model.Unavailable) || errors.Is(err, pki.ErrOtherCluster) {
 				return nil, fmt.Errorf("joining the cluster at %s: %w", addr, err)
 			}
 			errs = append(errs, fmt.Errorf("%s: %w", addr, err))

@@ -71,7 +71,7 @@ func (n *Node) exportedKey() string {
 func (n *Node) checkExport(s *KeyStatus, infos map[string]info) {
 	s.Replaced = len(n.keys.ring.IDs()) > 1
 	for _, in := range infos {
-		s.Exported = s.Exported || s.Active != "" && in.ExportedKey == s.Active
+		s.Exported = s.Exported || (s.Active != "" && in.ExportedKey == s.Active)
 	}
 	if s.Exported {
 		if err := MarkExported(n.cfg.DataDir, s.Active); err != nil {

@@ -307,7 +307,7 @@ func (n *Node) authorize(p transport.Peer) error {
 	if f := s.former[p.Instance]; f != nil {
 		return &removedError{f}
 	}
-	if instance, known := s.members[p.Name]; known && p.Instance == instance || len(s.members) == 0 {
+	if instance, known := s.members[p.Name]; (known && p.Instance == instance) || len(s.members) == 0 {
 		return nil
 	}
 	_, leader := n.raft.LeaderWithID()

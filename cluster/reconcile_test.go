@@ -35,7 +35,7 @@ func TestOnlyMemberUpdatesItsRow(t *testing.T) {
 				t.Fatal(err)
 			}
 			m, ok := state.Get[Member](st.Local(), "n1")
-			if ok != (c.row != nil) || ok && (m.ClusterAddr == "new") != c.changed {
+			if ok != (c.row != nil) || (ok && (m.ClusterAddr == "new") != c.changed) {
 				t.Errorf("the row is %+v", m)
 			}
 		})

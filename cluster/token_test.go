@@ -79,7 +79,7 @@ func TestExpiredRevokedAndUsedTokensAreRefused(t *testing.T) {
 		t.Fatalf("%+v, %v", list, err)
 	}
 	for _, tok := range list {
-		if tok.ID == onceID && (tok.Used != 1 || tok.Uses != 1) || tok.ID == revokedID && (tok.Used != 0 || tok.Revoked.IsZero()) || tok.Created.IsZero() {
+		if (tok.ID == onceID && (tok.Used != 1 || tok.Uses != 1)) || (tok.ID == revokedID && (tok.Used != 0 || tok.Revoked.IsZero())) || tok.Created.IsZero() {
 			t.Errorf("listed %+v", tok)
 		}
 	}

@@ -84,7 +84,7 @@ func brokenLinks(t *testing.T, root fs.FS) (broken []string) {
 	for name, content := range files {
 		for _, reference := range references(name, content) {
 			target, anchor, _ := strings.Cut(reference, "#")
-			if _, err := fs.Stat(root, target); err != nil || anchor != "" && !slices.Contains(anchors(files[target]), anchor) {
+			if _, err := fs.Stat(root, target); err != nil || (anchor != "" && !slices.Contains(anchors(files[target]), anchor)) {
 				broken = append(broken, name+" -> "+reference)
 			}
 		}

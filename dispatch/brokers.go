@@ -54,7 +54,7 @@ func (b *brokerHealth) condition(hubs []Hub, old model.BusRow, grace time.Durati
 		before := slices.IndexFunc(old.Problems, func(p model.BrokerProblem) bool { return p.Name == h.Name })
 		f, known := b.known[h.Name]
 		switch {
-		case before >= 0 && (!known || f.fault == old.Problems[before].Fault || f.fault != "" && time.Since(f.began) < grace):
+		case before >= 0 && (!known || f.fault == old.Problems[before].Fault || (f.fault != "" && time.Since(f.began) < grace)):
 			now.Problems = append(now.Problems, old.Problems[before])
 		case f.fault != "" && (before >= 0 || time.Since(f.since) >= grace):
 			p := model.BrokerProblem{Name: h.Name, Broker: h.Title, Remedy: h.Remedy, Fault: f.fault, Detail: f.detail, Since: f.since.UTC()}

@@ -218,7 +218,7 @@ func (d *Dispatcher) offerDue(ctx context.Context, view *state.View, before map[
 			d.reports.add(e.OrgID, report{agentID: e.AgentID, id: e.ID})
 			continue
 		}
-		if p, known := state.Get[model.Presence](view, e.AgentID); known && !p.Up || agents.Halted(view, e) {
+		if p, known := state.Get[model.Presence](view, e.AgentID); (known && !p.Up) || agents.Halted(view, e) {
 			continue
 		}
 		at := before[e.ID]

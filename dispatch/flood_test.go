@@ -162,7 +162,7 @@ func testFlood(t *testing.T, r *rig) {
 	poll.Until(r.t, "the host's log says so", func() bool {
 		said := false
 		state.ReadLog(r.db.Local(), model.AgentLogOf(r.org), state.LogRange{}, func(l state.LogRecord) bool {
-			said = said || strings.Contains(string(l.Data), "more messages than it may") && strings.Contains(string(l.Data), agent.HostID)
+			said = said || (strings.Contains(string(l.Data), "more messages than it may") && strings.Contains(string(l.Data), agent.HostID))
 			return true
 		})
 		return said

@@ -398,7 +398,7 @@ func (d *Dispatcher) onReply(ctx context.Context, l *link, data []byte) error {
 			return err
 		}
 	}
-	if seq == 0 || order != "" && d.mayBecomeKnown(a.ID, order) {
+	if seq == 0 || (order != "" && d.mayBecomeKnown(a.ID, order)) {
 		return nil // it is not the final result, or the agent sends it again
 	}
 	receipt, err := seal(d.cfg.Store.Local(), a, wire.KindReceipt, wire.Receipt{Agent: a.ID, Sequences: []uint64{seq}})

@@ -242,7 +242,7 @@ func suspensions(r state.Reader, h *model.HostRow, previous *wire.Rules) (out []
 	for _, s := range agents.Suspensions(r, h.ID) {
 		out = append(out, wire.Suspension{Collection: s.Collection, Resource: s.ID, Until: s.Until})
 	}
-	if h.Pause == nil && (previous == nil || previous.PausedUntil.IsZero() && len(previous.Suspended) == 0) {
+	if h.Pause == nil && (previous == nil || (previous.PausedUntil.IsZero() && len(previous.Suspended) == 0)) {
 		return out
 	}
 	seen := map[wire.Suspension]bool{}

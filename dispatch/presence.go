@@ -130,7 +130,7 @@ func (p *presence) markSeen(agentID, hub string, hb wire.Presence, now time.Time
 	started := hb.Started
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if s, ok := p.stopped[agentID]; ok && (started.IsZero() || s.started.Equal(started) && s.opened.Equal(hb.Connected)) {
+	if s, ok := p.stopped[agentID]; ok && (started.IsZero() || (s.started.Equal(started) && s.opened.Equal(hb.Connected))) {
 		return false
 	}
 	delete(p.stopped, agentID)
@@ -162,7 +162,7 @@ func (p *presence) markStopped(agentID string, hb wire.Presence, done func()) bo
 	defer p.mu.Unlock()
 	copied := isCopied(p.connected[agentID], p.heartbeat)
 	p.connected[agentID] = slices.DeleteFunc(p.connected[agentID], func(c connection) bool { return c.opened.Equal(hb.Connected) })
-	if s, ok := p.seen[agentID]; copied || ok && !s.started.IsZero() && !s.started.Equal(hb.Started) {
+	if s, ok := p.seen[agentID]; copied || (ok && !s.started.IsZero() && !s.started.Equal(hb.Started)) {
 		return false
 	}
 	delete(p.seen, agentID)

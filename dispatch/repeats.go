@@ -37,7 +37,7 @@ func (d *Dispatcher) onRepeats(ctx context.Context, l *link, data []byte) error 
 			continue
 		}
 		hb, ok := d.presence.lastHeartbeat(a.ID)
-		if !ok || hb.digest != r.Digest || !bytes.Equal(a.PublicKey, hb.recorded) && !bytes.Equal(a.PublicKey, hb.signing) {
+		if !ok || hb.digest != r.Digest || (!bytes.Equal(a.PublicKey, hb.recorded) && !bytes.Equal(a.PublicKey, hb.signing)) {
 			unknown = append(unknown, r)
 			continue
 		}

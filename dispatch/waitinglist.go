@@ -57,7 +57,7 @@ func (w *waitingList) put(r state.Reader, orgID string, c *orchestrate.Candidate
 		if code == c.Code {
 			continue
 		}
-		c.Shared = c.Shared || other.Name == c.Name && other.Pending(r)
+		c.Shared = c.Shared || (other.Name == c.Name && other.Pending(r))
 		if own.Contains(other.Address) {
 			neighbors++
 		}

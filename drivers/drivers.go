@@ -192,7 +192,7 @@ type Distribution struct {
 func (d *Distribution) BelowMirror(key string) string {
 	place := Text(d.Settings, key)
 	mirror := Text(d.Settings, model.FlavorMirror)
-	if scheme, _, ok := strings.Cut(place, "://"); place == "" || mirror == "" || ok && scheme != "" && !strings.Contains(scheme, "/") {
+	if scheme, _, ok := strings.Cut(place, "://"); place == "" || mirror == "" || (ok && scheme != "" && !strings.Contains(scheme, "/")) {
 		return place
 	}
 	return strings.TrimSuffix(mirror, "/") + "/" + strings.TrimPrefix(place, "/")

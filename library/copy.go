@@ -88,5 +88,5 @@ func essence(doc *model.Application) map[string]any {
 // isUnstated reports whether a field of an application or of one of its parts means the same if it is left out.
 func isUnstated(name string, value any) bool {
 	list, isList := value.([]any)
-	return value == nil || (value == "" || isList && len(list) == 0) && name != "value" && name != "each"
+	return value == nil || ((value == "" || (isList && len(list) == 0)) && name != "value" && name != "each")
 }

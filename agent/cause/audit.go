@@ -35,7 +35,7 @@ func parseAudit(text string) (writes []write) {
 		case call["success"] != "yes" || call["msg"] != f["msg"]:
 		case f["type"] == "CWD":
 			call["cwd"] = f["cwd"]
-		case f["type"] == "PATH" && (f["nametype"] == "CREATE" || f["nametype"] == "DELETE" || f["nametype"] == "NORMAL" && modifies(call)):
+		case f["type"] == "PATH" && (f["nametype"] == "CREATE" || f["nametype"] == "DELETE" || (f["nametype"] == "NORMAL" && modifies(call))):
 			var seconds, milliseconds int64
 			if _, err := fmt.Sscanf(f["msg"], "audit(%d.%d:", &seconds, &milliseconds); err != nil {
 				continue

@@ -81,7 +81,7 @@ func parseWtmp(data []byte) (logins []session) {
 		origin := unix.ByteSliceToString(data[76:332])
 		kind := binary.NativeEndian.Uint16(data)
 		end(logins, t, func(s session) bool {
-			return kind == utmpBoot || s.tty == tty && (kind == utmpLogin || kind == utmpLogout)
+			return kind == utmpBoot || (s.tty == tty && (kind == utmpLogin || kind == utmpLogout))
 		})
 		if kind == utmpLogin {
 			logins = append(logins, session{period: period{from: t}, pid: int(number(4)), user: user, as: user, tty: tty, origin: origin})

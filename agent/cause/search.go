@@ -194,7 +194,7 @@ func (s *search) requester(c change) string {
 		if program == "yum" && tool == "dnf" { // a link since RHEL 8
 			program = tool
 		}
-		same := command.user == c.user || c.user == "" && !command.unverified && program == tool && slices.Contains(args, c.name)
+		same := command.user == c.user || (c.user == "" && !command.unverified && program == tool && slices.Contains(args, c.name))
 		if same && command.overlaps(c.period) && command.overlaps(s.window) {
 			return s.whoRan(command)
 		}
@@ -304,7 +304,7 @@ func (s *search) wasActive(session session) bool {
 		return false
 	case s.moment.Sub(session.from) < maxIdle:
 		return true
-	case session.tty == "" || program != "" && (!oneOf(shells, program) || len(args) > 1):
+	case session.tty == "" || (program != "" && (!oneOf(shells, program) || len(args) > 1)):
 		return false
 	case !session.to.IsZero():
 		return session.to.Sub(s.moment) < maxIdle

@@ -118,7 +118,7 @@ func addNetworkFacts(facts map[string]any) {
 	primary := defaultInterface()
 	added := 0
 	for _, i := range interfaces {
-		if i.Flags&net.FlagUp == 0 || i.Flags&net.FlagLoopback != 0 || added >= maxInterfaces && i.Name != primary {
+		if i.Flags&net.FlagUp == 0 || i.Flags&net.FlagLoopback != 0 || (added >= maxInterfaces && i.Name != primary) {
 			continue
 		}
 		var v4, v6 string

@@ -124,7 +124,7 @@ func splitWords(line string) ([]string, error) {
 	for i := 0; i < len(line); i++ {
 		c := line[i]
 		switch {
-		case c == '\\' && i+1 < len(line) && (quote == 0 || quote == '"' && (line[i+1] == '"' || line[i+1] == '\\')):
+		case c == '\\' && i+1 < len(line) && (quote == 0 || (quote == '"' && (line[i+1] == '"' || line[i+1] == '\\'))):
 			i++
 			word = append(word, line[i])
 		case quote != 0 && c == quote:
@@ -134,7 +134,7 @@ func splitWords(line string) ([]string, error) {
 			if word == nil {
 				word = []byte{}
 			}
-		case quote != 0 || c != ' ' && c != '\t' && c != '\n':
+		case quote != 0 || (c != ' ' && c != '\t' && c != '\n'):
 			word = append(word, c)
 		case word != nil:
 			words = append(words, string(word))

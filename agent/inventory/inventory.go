@@ -209,7 +209,7 @@ func (v *Inventory) watch(ctx context.Context) {
 			factsRead = time.Now()
 			announce(wire.CommandFacts)
 		}
-		if now := v.machine.PackagesStamp(); now != stamp || due && !packagesRead {
+		if now := v.machine.PackagesStamp(); now != stamp || (due && !packagesRead) {
 			packagesRead = announce(wire.CommandPackages)
 			stamp = now
 		}

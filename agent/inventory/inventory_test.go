@@ -197,7 +197,7 @@ func FuzzPluginFile(f *testing.F) {
 	f.Add(pluginText("x", "raw", `a "b" %(name)s`))
 	f.Fuzz(func(t *testing.T, text string) {
 		for _, p := range Load(fstest.MapFS{"x.cfg": {Data: []byte(text)}}).Commands {
-			if !validName(p.Name) || parserOf(p.Format) == nil || p.File != "" && len(p.argv) == 0 {
+			if !validName(p.Name) || parserOf(p.Format) == nil || (p.File != "" && len(p.argv) == 0) {
 				t.Fatalf("invalid plugin %+v", p)
 			}
 		}

@@ -287,7 +287,7 @@ func (c *contents) replaceAlerts(key string) {
 			delete(c.outstanding, s)
 		}
 	}
-	if len(kept) >= keptAlerts || len(kept) > 1 && len(c.outstanding) >= keptMessages {
+	if len(kept) >= keptAlerts || (len(kept) > 1 && len(c.outstanding) >= keptMessages) {
 		delete(c.outstanding, slices.Min(kept))
 	}
 }
@@ -316,7 +316,7 @@ func (c *contents) raiseFence(f Fence) {
 }
 
 func (c *contents) advanceSeen(s Seen) {
-	if s.Epoch > c.seen.Epoch || s.Epoch == c.seen.Epoch && !s.Time.Before(c.seen.Time) {
+	if s.Epoch > c.seen.Epoch || (s.Epoch == c.seen.Epoch && !s.Time.Before(c.seen.Time)) {
 		c.seen = s
 	}
 }

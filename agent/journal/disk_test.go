@@ -24,7 +24,7 @@ var errFull = fmt.Errorf("fake: %w", syscall.ENOSPC)
 
 func (d *FakeDisk) fails() bool {
 	d.calls++
-	return d.failAt > 0 && (d.calls == d.failAt || d.forever && d.calls > d.failAt)
+	return d.failAt > 0 && (d.calls == d.failAt || (d.forever && d.calls > d.failAt))
 }
 
 func (d *FakeDisk) OpenAppend(name string) (File, error) {

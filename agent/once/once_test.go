@@ -88,7 +88,7 @@ func FuzzLines(f *testing.F) {
 		l := newLines(func(text string) bool {
 			for line := range strings.Lines(text) {
 				whole := strings.Trim(line, "x<") == ">\n" && strings.HasPrefix(line, "<") && strings.Count(line, "<") == 1
-				if !whole && !strings.HasSuffix(line, " bytes left out]\n") || len(text) > wire.MaxLines+64 {
+				if (!whole && !strings.HasSuffix(line, " bytes left out]\n")) || len(text) > wire.MaxLines+64 {
 					t.Errorf("a message of %d bytes has the line %.80q", len(text), line)
 				}
 			}

@@ -55,7 +55,7 @@ func (c *Change) aliases(ctx context.Context, k key) []key {
 		c.indexFamilies()
 	}
 	f := c.families[k.family()]
-	if f == nil || len(f.keys) == 1 && f.keys[0] == k {
+	if f == nil || (len(f.keys) == 1 && f.keys[0] == k) {
 		return nil
 	}
 	if f.canonical == nil {

@@ -103,7 +103,7 @@ func (c *Change) Begin(ctx context.Context, journaled int) {
 // package pkg, and a content may have been edited. It does nothing once the agent may have changed the resource.
 func (c *Change) record(ctx context.Context, step int, pkg string) error {
 	r, known := c.ledger.get(c.key(step))
-	if first, ok := c.first[r.key]; !ok || first != step || step <= c.journaled || r.Exists && r.Copy == "" && !c.mayReplace(r.key) {
+	if first, ok := c.first[r.key]; !ok || first != step || step <= c.journaled || (r.Exists && r.Copy == "" && !c.mayReplace(r.key)) {
 		return nil
 	}
 	if c.inherit(ctx, step) {
@@ -132,7 +132,7 @@ func (c *Change) record(ctx context.Context, step int, pkg string) error {
 // renamed. What was found at the beginning of the order is then not its original.
 func (c *Change) mayReplace(k key) bool {
 	_, wasLink := c.releases[key{"links", k.ID}]
-	return wasLink || len(c.releases) > 0 && collection.Has(k.Collection)
+	return wasLink || (len(c.releases) > 0 && collection.Has(k.Collection))
 }
 
 // recordParents records a directory and those above it, as far as they are missing.
@@ -243,9 +243,9 @@ func (c *Change) End(ctx context.Context, results []wire.StepResult) {
 		}
 		r, _ := c.ledger.get(k)
 		now, err := c.observe(ctx, k, c.steps[step].Want)
-		untouched := err == nil && reflect.DeepEqual(now, r.Original) || err != nil && results[step].Status == wire.StatusSkipped
+		untouched := (err == nil && reflect.DeepEqual(now, r.Original)) || (err != nil && results[step].Status == wire.StatusSkipped)
 		removed := results[step].Status == wire.StatusUndone && r.Added && (err != nil || !now.Exists)
-		if removed || untouched && !(r.Added && r.Exists) {
+		if removed || (untouched && !(r.Added && r.Exists)) {
 			c.ledger.delete(k)
 		}
 	}

@@ -83,7 +83,7 @@ func (c *Change) plan(ctx context.Context, k key, step int) (resource.Plan, erro
 	s := c.steps[step]
 	r, known := c.ledger.get(k)
 	restorer, ok := c.collections.Get(k.Collection).(resource.Restorer)
-	if !ok || !known && !s.Purge {
+	if !ok || (!known && !s.Purge) {
 		return resource.Plan{Effect: resource.Stays, Detail: "the agent has no record of having changed it"}, nil
 	}
 	if heir, want, ok := c.heir(ctx, k); ok {

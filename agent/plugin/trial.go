@@ -80,7 +80,7 @@ func (t Trial) readTwice(d *Description, read func() (resource.State, error)) er
 	}
 	for _, name := range slices.Sorted(maps.Keys(first)) {
 		switch p := d.properties[name]; {
-		case reflect.DeepEqual(first[name], second[name]) || p != nil && p.ReadOnly:
+		case reflect.DeepEqual(first[name], second[name]) || (p != nil && p.ReadOnly):
 		case t.Facts:
 			t.print("note", "read", "%s changes each time, and each change is a new version of the host's facts", name)
 		default:

@@ -128,7 +128,7 @@ func (l *Launcher) config(ctx context.Context, p wire.SessionParams) (cfg config
 // accountID returns the user id of an account. It asks id, which also knows the accounts of a directory service.
 func accountID(ctx context.Context, account string) (int, error) {
 	out, err := exec.CommandContext(ctx, program("id"), "-u", "--", account).Output()
-	if _, failed := errors.AsType[*exec.ExitError](err); failed && ctx.Err() == nil || account == "" || account[0] == '-' {
+	if _, failed := errors.AsType[*exec.ExitError](err); (failed && ctx.Err() == nil) || account == "" || account[0] == '-' {
 		return 0, &stream.Refusal{Code: wire.RefusedInvalid, Text: fmt.Sprintf("the machine has no account %.40q", account)}
 	} else if err != nil {
 		return 0, fmt.Errorf("look up the account: %w", err)

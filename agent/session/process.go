@@ -95,7 +95,7 @@ func signalSession(leader int, signals ...unix.Signal) {
 	entries, _ := os.ReadDir("/proc") // without it, wait ends the leader
 	for _, e := range entries {
 		pid, err := strconv.Atoi(e.Name())
-		if err != nil || pid == leader && signals[0] == unix.SIGKILL {
+		if err != nil || (pid == leader && signals[0] == unix.SIGKILL) {
 			continue
 		}
 		if sid, err := unix.Getsid(pid); err == nil && sid == leader {

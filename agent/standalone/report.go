@@ -43,7 +43,7 @@ func (r *run) diff(ctx context.Context, s wire.Step, missing bool) string {
 			return "no diff: " + err.Error()
 		}
 	}
-	if !missing && !found.End || len(r.contents[s.Content]) > maxCompared {
+	if (!missing && !found.End) || len(r.contents[s.Content]) > maxCompared {
 		return "no diff: the file is too large"
 	}
 	versions, err := plan.VersionsOf(r.rows, r.app.OrgID, r.context.HostID, r.app.Name, s.Origin.Name, plan.SeeAll)

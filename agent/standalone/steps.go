@@ -109,9 +109,9 @@ func (r *run) countUnchangedFiles(ctx context.Context, steps []wire.Step) int {
 
 // mayBeProvided reports whether changes in these collections may bring what a step lacks, such as the owner of a file or the unit of a service.
 func mayBeProvided(s wire.Step, changed map[string]bool) bool {
-	return len(changed) > 0 && model.IsEntryType(s.Collection) ||
+	return (len(changed) > 0 && model.IsEntryType(s.Collection)) ||
 		changed[model.TypeGroups] || changed[model.TypeUsers] || changed[model.TypeRepositories] || changed[model.TypePackages] ||
-		s.Collection == model.TypeServices && changed[model.TypeFiles]
+		(s.Collection == model.TypeServices && changed[model.TypeFiles])
 }
 
 func (r *run) pass() {

@@ -193,7 +193,7 @@ func (m *Machine) WriteFile(name string, content []byte, a Attr) error {
 func (d directory) tempName(base string) string {
 	sum := sha256.Sum256([]byte(base))
 	name := ".muster-" + hex.EncodeToString(sum[:8])
-	if err := unix.Unlinkat(d.fd, name, 0); err != nil && !errors.Is(err, fs.ErrNotExist) || d.mode&unix.S_ISVTX != 0 {
+	if err := unix.Unlinkat(d.fd, name, 0); (err != nil && !errors.Is(err, fs.ErrNotExist)) || d.mode&unix.S_ISVTX != 0 {
 		return ".muster-" + rand.Text()
 	}
 	return name

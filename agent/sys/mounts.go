@@ -33,7 +33,7 @@ func watchMounts() (paths <-chan string, stop func()) {
 	wg.Go(func() {
 		for {
 			fds := []unix.PollFd{{Fd: int32(table), Events: unix.POLLPRI}, {Fd: int32(stopped.Fd()), Events: unix.POLLIN}}
-			if _, err := unix.Poll(fds, -1); err != nil && !errors.Is(err, unix.EINTR) || fds[1].Revents != 0 {
+			if _, err := unix.Poll(fds, -1); (err != nil && !errors.Is(err, unix.EINTR)) || fds[1].Revents != 0 {
 				return
 			}
 			now := readMounts()

@@ -18,7 +18,7 @@ const maxProgramCopy = 256 << 20
 // also the mask of an access control list.
 func (w *walk) writableByUsers(st *unix.Stat_t) bool {
 	sticky := st.Mode&unix.S_IFMT == unix.S_IFDIR && st.Mode&unix.S_ISVTX != 0
-	return !trusted(st.Uid) && st.Uid != w.user || st.Mode&0o022 != 0 && !sticky
+	return (!trusted(st.Uid) && st.Uid != w.user) || (st.Mode&0o022 != 0 && !sticky)
 }
 
 // copyIfExposed returns nil if only root can change a program. Otherwise it returns a copy in memory, provided that the program has the
@@ -34,7 +34,7 @@ func (m *Machine) copyIfExposed(name, digest string) (*os.File, error) {
 		return nil, err
 	}
 	var st unix.Stat_t
-	if err := unix.Fstatat(w.at().fd, base, &st, unix.AT_SYMLINK_NOFOLLOW); err != nil || !w.exposed && !w.writableByUsers(&st) {
+	if err := unix.Fstatat(w.at().fd, base, &st, unix.AT_SYMLINK_NOFOLLOW); err != nil || (!w.exposed && !w.writableByUsers(&st)) {
 		return nil, err
 	}
 	f, _, err := m.OpenContent(name)

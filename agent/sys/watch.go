@@ -213,7 +213,7 @@ func (w *watch) followTo(dir string, dirs map[string]os.FileInfo) (at string, ok
 		target, err := os.Readlink(next)
 		st, known := info.Sys().(*syscall.Stat_t)
 		links++
-		if err != nil || !known || !trusted(st.Uid) || links > maxLinks || path.IsAbs(target) && w.m.confined != nil {
+		if err != nil || !known || !trusted(st.Uid) || links > maxLinks || (path.IsAbs(target) && w.m.confined != nil) {
 			return "", false
 		}
 		if path.IsAbs(target) {

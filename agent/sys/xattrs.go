@@ -25,7 +25,7 @@ func ReadXattrs(f *os.File) (Xattrs, error) { return readXattrs(int(f.Fd())) }
 
 func readXattrs(fd int) (Xattrs, error) {
 	at := "/proc/self/fd/" + strconv.Itoa(fd) // fd may have O_PATH
-	if n, err := unix.Listxattr(at, nil); unsupported(err) || err == nil && n == 0 {
+	if n, err := unix.Listxattr(at, nil); unsupported(err) || (err == nil && n == 0) {
 		return nil, nil
 	}
 	x := Xattrs{}
@@ -36,8 +36,8 @@ func readXattrs(fd int) (Xattrs, error) {
 		return nil, fmt.Errorf("list the extended attributes: %w", err)
 	}
 	for name := range strings.SplitSeq(string(buf[:max(n, 0)]), "\x00") {
-		if name == "" || strings.HasPrefix(name, "user.") && size > maxXattr ||
-			strings.HasPrefix(name, "security.") && name != "security.selinux" && name != capabilityName {
+		if name == "" || (strings.HasPrefix(name, "user.") && size > maxXattr) ||
+			(strings.HasPrefix(name, "security.") && name != "security.selinux" && name != capabilityName) {
 			continue
 		}
 		if n, err := unix.Getxattr(at, name, buf); err == nil {

@@ -37,7 +37,7 @@ func (m *Machine) WaitForBoot(ctx context.Context) {
 	defer cancel()
 	for hasSystemd() && ctx.Err() == nil {
 		r, err := m.sys.Run(ctx, sys.Command{Argv: []string{"systemctl", "is-system-running"}})
-		if state := strings.TrimSpace(r.Stdout); err != nil || state != "initializing" && state != "starting" {
+		if state := strings.TrimSpace(r.Stdout); err != nil || (state != "initializing" && state != "starting") {
 			return
 		}
 		select {

@@ -76,7 +76,7 @@ func (m *Machine) Read(ctx context.Context, refresh bool) patch.Updates {
 	defer m.mu.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
-	if refresh || m.index.due(time.Now()) && time.Now().After(m.earliest) {
+	if refresh || (m.index.due(time.Now()) && time.Now().After(m.earliest)) {
 		m.refresh(ctx)
 	}
 	declared := m.declared()

@@ -214,7 +214,7 @@ func FuzzFileName(f *testing.F) {
 		for _, system := range []string{"linux", "windows"} {
 			x := fileNameOn(system, a, ".json")
 			y := fileNameOn(system, b, ".json")
-			if a != b && x == y || strings.ContainsAny(x, "/\x00") || x == "." || x == ".." || len(x) > maxFileName {
+			if (a != b && x == y) || strings.ContainsAny(x, "/\x00") || x == "." || x == ".." || len(x) > maxFileName {
 				t.Errorf("%q and %q are called %q and %q on %s", a, b, x, y, system)
 			}
 		}

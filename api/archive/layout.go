@@ -118,7 +118,7 @@ func fileNameOn(system, name, ending string) string {
 func windowsName(name string) string {
 	var b strings.Builder
 	for i, c := range []byte(name) {
-		if strings.IndexByte(`<>:"\|?*`, c) >= 0 || c == '.' && i == len(name)-1 {
+		if strings.IndexByte(`<>:"\|?*`, c) >= 0 || (c == '.' && i == len(name)-1) {
 			fmt.Fprintf(&b, "%%%02X", c)
 			continue
 		}
@@ -128,7 +128,7 @@ func windowsName(name string) string {
 	base, _, _ := strings.Cut(strings.ToUpper(out), ".")
 	base = strings.TrimRight(base, " ")
 	if slices.Contains([]string{"CON", "PRN", "AUX", "NUL"}, base) ||
-		len(base) == 4 && (strings.HasPrefix(base, "COM") || strings.HasPrefix(base, "LPT")) && base[3] >= '0' && base[3] <= '9' {
+		(len(base) == 4 && (strings.HasPrefix(base, "COM") || strings.HasPrefix(base, "LPT")) && base[3] >= '0' && base[3] <= '9') {
 		return fmt.Sprintf("%%%02X%s", out[0], out[1:])
 	}
 	return out

@@ -19,7 +19,7 @@ func FuzzClient(f *testing.F) {
 		r := &http.Request{RemoteAddr: from, Header: http.Header{"X-Forwarded-For": {header}}}
 		got := p.Client(r)
 		bare := p.Client(&http.Request{RemoteAddr: from})
-		if got != bare && !p.Trusts(bare) || got.Zone() != "" || got.Is4In6() {
+		if (got != bare && !p.Trusts(bare)) || got.Zone() != "" || got.Is4In6() {
 			t.Fatalf("%q by %q is %s", header, from, got)
 		}
 	})

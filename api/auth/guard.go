@@ -136,7 +136,7 @@ func (g *Guard) wait(ctx context.Context, a *Attempt) error {
 	defer cancel()
 	for {
 		busy, changed, after, err := g.start(a)
-		if err != nil || busy == nil && after == 0 {
+		if err != nil || (busy == nil && after == 0) {
 			return err
 		}
 		var due <-chan time.Time

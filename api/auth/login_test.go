@@ -191,7 +191,7 @@ func TestGuessingIsDelayed(t *testing.T) {
 				continue
 			}
 			n++
-			if n <= 5 && took > 0 || took > 10*time.Second {
+			if (n <= 5 && took > 0) || took > 10*time.Second {
 				t.Fatalf("guess %d took %s", n, took)
 			}
 		}

@@ -71,7 +71,7 @@ type routeKey struct{ name, level string }
 // New returns a client. The error is Invalid if the address or the credentials are wrong.
 func New(cfg Config) (*Client, error) {
 	u, err := url.Parse(cfg.URL)
-	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" {
+	if err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Host == "" {
 		return nil, model.Errorf(model.Invalid, "the address of the API must look like http://host:8000/api, not %q", cfg.URL)
 	}
 	if u.User != nil {

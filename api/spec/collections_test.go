@@ -122,7 +122,7 @@ func (c comments) object(t *testing.T, typ reflect.Type, s *ordered.Object) {
 	required := []string{}
 	for _, f := range c.fields(t, typ) {
 		meaning, needed := strings.CutSuffix(f.meaning, "; required")
-		if needed || !open && f.Tag.Get("json") == f.key {
+		if needed || (!open && f.Tag.Get("json") == f.key) {
 			required = append(required, f.key)
 		}
 		p := c.schema(t, f.Type, ordered.New())

@@ -116,7 +116,7 @@ func TestOperationsAndParametersHaveDescriptions(t *testing.T) {
 func TestOperationsHaveOneSuccessAndNoPlan(t *testing.T) {
 	for path, ops := range readDocument(t).Paths {
 		for method, op := range ops {
-			if text := fmt.Sprint(op.Responses); strings.Contains(text, "schemas/Plan]") || op.Responses["200"] != nil && op.Responses["201"] != nil {
+			if text := fmt.Sprint(op.Responses); strings.Contains(text, "schemas/Plan]") || (op.Responses["200"] != nil && op.Responses["201"] != nil) {
 				t.Errorf("%s %s has the responses %s", method, path, text)
 			}
 		}
@@ -148,7 +148,7 @@ func TestSchemasHaveEnumsAndReadOnlyFields(t *testing.T) {
 		{"HostInput", "drift", "enforce", false}, {"Problem", "code", "not_found", false}, {"Run", "state", "superseded", false},
 	} {
 		p, ok := all[c.schema].Properties[c.property]
-		if !ok || p.ReadOnly != c.readOnly || (p.Enum != nil) != (c.value != nil) || c.value != nil && !slices.Contains(p.Enum, c.value) {
+		if !ok || p.ReadOnly != c.readOnly || (p.Enum != nil) != (c.value != nil) || (c.value != nil && !slices.Contains(p.Enum, c.value)) {
 			t.Errorf("%s.%s is %+v", c.schema, c.property, p)
 		}
 	}

@@ -99,7 +99,7 @@ func fieldsOf(t reflect.Type) []field {
 // that all stored objects have.
 func (f field) readOnly() bool {
 	_, stored := f.owner.FieldByName("UUID")
-	return f.tag.Get("readonly") == "true" || stored && (f.name == "uuid" || f.name == "version" || f.name == "organization")
+	return f.tag.Get("readonly") == "true" || (stored && (f.name == "uuid" || f.name == "version" || f.name == "organization"))
 }
 
 // object returns the schema of a struct. In a response, a struct that keeps unknown fields allows any, and requires only its name.
@@ -110,10 +110,10 @@ func (s *schemas) object(t reflect.Type, input bool) jsonObject {
 	required := []string{}
 	for _, f := range fieldsOf(t) {
 		properties[f.name] = s.property(f, input, preserves)
-		if _, isPart := t.FieldByName("When"); isPart && preserves || t == reflect.TypeFor[model.Risky]() {
+		if _, isPart := t.FieldByName("When"); (isPart && preserves) || t == reflect.TypeFor[model.Risky]() {
 			properties[f.name] = orTemplate(properties[f.name].(jsonObject))
 		}
-		if !f.optional && !preserves || preserves && f.name == "name" && t != reflect.TypeFor[model.Handler]() {
+		if (!f.optional && !preserves) || (preserves && f.name == "name" && t != reflect.TypeFor[model.Handler]()) {
 			required = append(required, f.name)
 		}
 	}
@@ -135,7 +135,7 @@ func (s *schemas) object(t reflect.Type, input bool) jsonObject {
 // orTemplate returns the schema of a field that may be a template in an application of format 2.
 func orTemplate(schema jsonObject) jsonObject {
 	kind := fmt.Sprint(schema["type"])
-	if strings.Contains(kind, "string") && schema["enum"] == nil || schema["type"] == nil && schema["anyOf"] == nil && schema["$ref"] == nil {
+	if (strings.Contains(kind, "string") && schema["enum"] == nil) || (schema["type"] == nil && schema["anyOf"] == nil && schema["$ref"] == nil) {
 		return schema
 	}
 	out := jsonObject{"anyOf": []any{schema, jsonObject{"type": "string", "pattern": `\$\{|<#`}}}

@@ -225,7 +225,7 @@ func TestImportOfQuotaAndJobs(t *testing.T) {
 		}
 		use := orchestrate.DescribeQuota(c.db.Local(), o)
 		if left := strings.Join(res.LeftOut, ""); may != (use.Quota.Hosts == 7 && use.Quota.Bytes == 12345678 && use.Quota.Applications == model.DefaultQuota().Applications) ||
-			may == use.Default || may != (left == "") || !may && (res.LeftOutCount != 1 || !strings.Contains(left, "quota of the organization")) {
+			may == use.Default || may != (left == "") || (!may && (res.LeftOutCount != 1 || !strings.Contains(left, "quota of the organization"))) {
 			t.Errorf("who may set quotas: %v; quota %+v, left out %q", may, use, res.LeftOut)
 		}
 		for _, j := range jobs.List(c.db.Local(), o.ID) {

@@ -117,7 +117,7 @@ func (h *handler) bundle(reload bool) (*bundle, error) {
 		return current, nil
 	}
 	loaded, err := h.load()
-	if err != nil || current != nil && current.base == loaded.base {
+	if err != nil || (current != nil && current.base == loaded.base) {
 		return current, err
 	}
 	h.current.Store(loaded)

@@ -34,7 +34,7 @@ func ParseLocation(text string) (Location, error) {
 	if err == nil && u.User != nil {
 		return Location{}, errors.New("it contains credentials: give them in a file, by --backup-credentials-file")
 	}
-	if err != nil || u.Scheme != "https" && u.Scheme != "http" || u.Hostname() == "" || u.RawQuery != "" || u.Fragment != "" {
+	if err != nil || (u.Scheme != "https" && u.Scheme != "http") || u.Hostname() == "" || u.RawQuery != "" || u.Fragment != "" {
 		return Location{}, errors.New(form)
 	}
 	l := Location{scheme: u.Scheme, host: u.Host}

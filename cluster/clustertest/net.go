@@ -38,7 +38,7 @@ func (n *network) set(from, to int) {
 	defer n.mu.Unlock()
 	n.cut[[2]int{from, to}] = true
 	for c := range n.conns {
-		if c.from == from && c.to == to || c.from == to && c.to == from {
+		if (c.from == from && c.to == to) || (c.from == to && c.to == from) {
 			c.broken = true
 		}
 	}

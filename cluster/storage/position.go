@@ -41,7 +41,7 @@ func (p *position) contradicts(entries []*raft.Log) bool {
 		if e.Index > p.index {
 			return false
 		}
-		if e.Term > p.term || e.Index == p.index && e.Term != p.term {
+		if e.Term > p.term || (e.Index == p.index && e.Term != p.term) {
 			return true
 		}
 	}

@@ -280,7 +280,7 @@ func TestRaftTransportRefusesOtherNodesAtAMembersAddress(t *testing.T) {
 		id := raft.ServerID(c[0])
 		want := c[1]
 		err := tr.RequestVote(id, raft.ServerAddress(b.Addr().String()), &raft.RequestVoteRequest{}, &vote)
-		if vote.Granted != (want == "") || want != "" && (err == nil || !strings.Contains(err.Error(), want)) {
+		if vote.Granted != (want == "") || (want != "" && (err == nil || !strings.Contains(err.Error(), want))) {
 			t.Errorf("%s: granted %t, %v", id, vote.Granted, err)
 		}
 	}

@@ -110,7 +110,7 @@ func checkResults(t *testing.T, root string, steps []wire.Step, results map[int]
 			continue
 		}
 		n := lines[s.Resource]
-		if n > 1 || n == 0 && r.Status == wire.StatusOK || n == 1 && r.Status == wire.StatusSkipped {
+		if n > 1 || (n == 0 && r.Status == wire.StatusOK) || (n == 1 && r.Status == wire.StatusSkipped) {
 			t.Errorf("%s was reported as %s, but its line exists %d times", s.Resource, r.Status, n)
 		}
 	}

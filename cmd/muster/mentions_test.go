@@ -77,7 +77,7 @@ func TestMentionedCommandsExist(t *testing.T) {
 	root.InitDefaultCompletionCmd()
 	found := 0
 	err := fs.WalkDir(os.DirFS(repository), ".", func(name string, e fs.DirEntry, err error) error {
-		if err != nil || name != "." && e.IsDir() && (e.Name() == ".git" || e.Name() == "node_modules") {
+		if err != nil || (name != "." && e.IsDir() && (e.Name() == ".git" || e.Name() == "node_modules")) {
 			return cmp.Or(err, fs.SkipDir)
 		}
 		isTest := strings.HasSuffix(name, "_test.go") && !strings.HasPrefix(name, "test/") // these run their commands

@@ -142,7 +142,7 @@ func TestClusterStatusExitCodes(t *testing.T) {
 			out, _, code = clusterHealth(t, all, "-o", form)
 			return code == exitDone
 		})
-		if form == "json" && json.Unmarshal([]byte(out), &st) != nil || !strings.Contains(out, "certificateExpires") {
+		if (form == "json" && json.Unmarshal([]byte(out), &st) != nil) || !strings.Contains(out, "certificateExpires") {
 			t.Errorf("-o %s:\n%s", form, out)
 		}
 		if form == "json" && (!st.Healthy || st.Voters != 3 || st.Tolerance != 1 || st.Members[0].DiskFree == 0 || st.Schema < 1) {

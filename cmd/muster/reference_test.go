@@ -98,7 +98,7 @@ func reference(t *testing.T) map[string]string {
 		fmt.Fprintf(&index, "## %s\n\n", strings.TrimRight(g.Title, ":"))
 		for _, cmd := range root.Commands() {
 			topic := !cmd.Runnable() && !cmd.HasSubCommands()
-			if cmd.GroupID != g.ID || !cmd.IsAvailableCommand() && !topic || cmd.Name() == "help" {
+			if cmd.GroupID != g.ID || (!cmd.IsAvailableCommand() && !topic) || cmd.Name() == "help" {
 				continue
 			}
 			text := page(cmd)

@@ -36,7 +36,7 @@ func (p *Pin) Config() *tls.Config {
 func (p *Pin) verify(cs tls.ConnectionState) error {
 	i := slices.IndexFunc(cs.PeerCertificates[1:], func(c *x509.Certificate) bool {
 		sum := sha256.Sum256(c.Raw)
-		return hex.EncodeToString(sum[:]) == p.Digest || p.Learn && c.CheckSignatureFrom(c) == nil
+		return hex.EncodeToString(sum[:]) == p.Digest || (p.Learn && c.CheckSignatureFrom(c) == nil)
 	})
 	if i < 0 {
 		return errors.New("the bus does not present the CA that the token pins: the token (or the setting trust) is for another cluster, or the connection is intercepted")

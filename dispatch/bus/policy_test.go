@@ -124,7 +124,7 @@ func TestAuthenticateRepeated(t *testing.T) {
 		now = now.Add(c.later)
 		_, err := c.ask(t.Context(), a.user, c.password)
 		now = began
-		if (err == nil) != c.passes || err != nil && !errors.Is(err, bus.ErrLogin) {
+		if (err == nil) != c.passes || (err != nil && !errors.Is(err, bus.ErrLogin)) {
 			t.Errorf("%s: %v", c.name, err)
 		}
 	}

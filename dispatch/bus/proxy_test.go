@@ -189,7 +189,7 @@ func TestProxyChoice(t *testing.T) {
 	}
 	for proxy, good := range map[string]bool{"http://u:s3cret@[:::": false, "proxy:3128": true, "": true} {
 		_, err := proxyFunc("", httpproxy.Config{HTTPSProxy: proxy})
-		if (err == nil) != good || err != nil && strings.Contains(err.Error(), "s3cret") {
+		if (err == nil) != good || (err != nil && strings.Contains(err.Error(), "s3cret")) {
 			t.Errorf("environment %q: %v", proxy, err)
 		}
 	}

@@ -272,7 +272,7 @@ func (c *conn) login(ctx context.Context, d *decoder) error {
 		return c.register()
 	}
 	parts := bytes.SplitN(response, []byte{0}, 3)
-	if len(parts) != 3 || len(parts[0]) != 0 && !bytes.Equal(parts[0], parts[1]) {
+	if len(parts) != 3 || (len(parts[0]) != 0 && !bytes.Equal(parts[0], parts[1])) {
 		return amqpErrorf(codeAccessRefused, "Login was refused: the response is not of mechanism PLAIN")
 	}
 	user := string(parts[1])
@@ -312,7 +312,7 @@ func (c *conn) applyTuning(d *decoder) error {
 	if d.err != nil {
 		return amqpErrorf(codeSyntaxError, "connection.tune-ok: %s", d.err)
 	}
-	if channels > c.channelMax || frames > uint32(c.hub.cfg.FrameMax) || frames != 0 && frames < frameMinMax {
+	if channels > c.channelMax || frames > uint32(c.hub.cfg.FrameMax) || (frames != 0 && frames < frameMinMax) {
 		return amqpErrorf(codeNotAllowed, "negotiation failed: channel_max %d (at most %d), frame_max %d (%d to %d)",
 			channels, c.channelMax, frames, frameMinMax, c.hub.cfg.FrameMax)
 	}

@@ -164,7 +164,7 @@ func TestSilentConnectionsOfOneNetworkGiveWay(t *testing.T) {
 	}
 	for i := range 200 {
 		c, gaveWay := open(fmt.Sprintf("2001:db8:0:%x::1", i+1))
-		if gaveWay == c || gaveWay != nil && i < 40 && gaveWay.address != "2001:db8::/64" {
+		if gaveWay == c || (gaveWay != nil && i < 40 && gaveWay.address != "2001:db8::/64") {
 			t.Fatalf("connection %d: %s gave way", i, gaveWay.address)
 		}
 	}

@@ -85,7 +85,7 @@ func (s *sendBuffer) discard() {
 func (s *sendBuffer) full() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if len(s.buf) >= sendBufferLimit || len(s.buf) > 0 && s.payer != nil && s.payer.exceeds() {
+	if len(s.buf) >= sendBufferLimit || (len(s.buf) > 0 && s.payer != nil && s.payer.exceeds()) {
 		s.stalled = true
 		return true
 	}

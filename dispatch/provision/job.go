@@ -71,7 +71,7 @@ func (j *job) work(r state.Reader) (*model.MachineWork, bool) {
 // corrected reports whether the settings or templates have changed since the work failed with them.
 func (j *job) corrected(r state.Reader, w *model.MachineWork) bool {
 	harmless := w.Provisions() || w.Do == model.ActionDestroy || w.Do == model.ActionCleanUp
-	if w.Inputs == "" || w.Failed && !harmless && time.Since(w.Begun) > resumePowerWithin {
+	if w.Inputs == "" || (w.Failed && !harmless && time.Since(w.Begun) > resumePowerWithin) {
 		return false
 	}
 	if i, ok := state.Get[model.InstanceRow](r, w.HostID); ok && i.ID == j.id && i.Gone {
@@ -138,7 +138,7 @@ func isNews(r state.Reader, w *model.MachineWork, result orchestrate.DriverResul
 	if !ok || result.Error != "" || w.Error != "" || result.Next != w.Step {
 		return true
 	}
-	return result.Handle != "" && result.Handle != i.Handle || result.AddsProperties(i)
+	return (result.Handle != "" && result.Handle != i.Handle) || result.AddsProperties(i)
 }
 
 // commitProgress commits the progress that no result has taken along.
@@ -195,7 +195,7 @@ func (p *progress) report(step, text string) {
 	text = plan.MaskJobSecrets(text)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if step == "" || step == p.last.Step && text == p.last.Text {
+	if step == "" || (step == p.last.Step && text == p.last.Text) {
 		return
 	}
 	p.last = model.MachineEntry{Step: step, Text: text, Start: time.Now().UTC()}

@@ -46,7 +46,7 @@ func (d DriverQueries) discover(ctx context.Context, r state.Reader, p *model.Pl
 	}
 	for _, f := range all {
 		_, neighbor := state.Get[model.OrganizationRow](view, f.Owner.Organization)
-		if f.Owner.Organization == p.OrgID || !neighbor && f.Owner.Cluster != d.ClusterID() {
+		if f.Owner.Organization == p.OrgID || (!neighbor && f.Owner.Cluster != d.ClusterID()) {
 			inv.objects = append(inv.objects, object{f, describe(view, inv.call.Owner, f)})
 		}
 	}
@@ -76,7 +76,7 @@ func describe(r state.Reader, us drivers.Owner, f drivers.Found) model.PlatformO
 	}
 	doc.Instance = f.Key
 	doc.Host = hostOf(r, us.Organization, f.Key)
-	if doc.Host != "" || f.Kind == drivers.KindImage && imageInUse(r, us.Organization, f) {
+	if doc.Host != "" || (f.Kind == drivers.KindImage && imageInUse(r, us.Organization, f)) {
 		doc.Status = model.OwnedInUse
 		return doc
 	}
@@ -116,7 +116,7 @@ func imageInUse(r state.Reader, orgID string, f drivers.Found) bool {
 // find returns the object with an id. Error: NotFound.
 func (inv inventory) find(p *model.PlatformRow, id string) (object, error) {
 	for _, o := range inv.objects {
-		if o.doc.ID == id || o.found.Kind == drivers.KindMachine && o.doc.Instance == id {
+		if o.doc.ID == id || (o.found.Kind == drivers.KindMachine && o.doc.Instance == id) {
 			return o, nil
 		}
 	}

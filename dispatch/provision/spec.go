@@ -95,7 +95,7 @@ func (d DriverQueries) Boot(r state.Reader, orgID, hostID string) (boot plan.Boo
 		_, _, boot.Files = d.Defaults(p.Document.Driver.ClassName)
 	}
 	i, ok := state.Get[model.InstanceRow](r, hostID)
-	if !ok || i.PlatformID == "" && !i.Provisioning {
+	if !ok || (i.PlatformID == "" && !i.Provisioning) {
 		return boot, nil
 	}
 	if boot.Token, err = d.MachineToken(r, i); err != nil {

@@ -93,12 +93,12 @@ func (d DriverQueries) checkPlatform(tx *state.Tx, id string, admin bool) error 
 	driver, call, _ := d.platformCall(tx.Untracked(), p, "") // without a driver it is not local
 	local := isLocal(driver, call.Settings)
 	if !admin {
-		if p.Approved || local && call.Reach.Local {
+		if p.Approved || (local && call.Reach.Local) {
 			return errLocalPlatform(p.Name)
 		}
 		return nil
 	}
-	if local == p.Approved || !local && orchestrate.HasMachines(tx.Untracked(), p) { // machines keep their address
+	if local == p.Approved || (!local && orchestrate.HasMachines(tx.Untracked(), p)) { // machines keep their address
 		return nil
 	}
 	p.Approved = local
@@ -127,7 +127,7 @@ func (d DriverQueries) checkSetting(tx *state.Tx, e state.RowChange[model.Settin
 		return model.Errorf(model.Forbidden, "setting %q: only a distribution may name a path on the hypervisor: set it there, "+
 			"or give a URL or the name of a volume of the pool", row.Name)
 	}
-	row.Approved = (local || isPath) && row.Kind() == model.SettingSimple && (admin || isUnchanged(e) && e.Old.Approved)
+	row.Approved = (local || isPath) && row.Kind() == model.SettingSimple && (admin || (isUnchanged(e) && e.Old.Approved))
 	if row.Approved == e.New.Approved {
 		return nil
 	}
@@ -166,7 +166,7 @@ func isApproved(r state.Reader, driver drivers.Driver, owners []model.Owner, key
 	for _, owner := range slices.Backward(owners) {
 		if row := plan.ActiveSetting(r, plan.ChainOf(r, owner), key); row != nil {
 			e, _ := plan.ResolveKey(r, owner, key) // without a value the driver's default applies
-			return row.Approved || row.Owner.Level == model.LevelPlatform && row.Kind() == model.SettingSimple ||
+			return row.Approved || (row.Owner.Level == model.LevelPlatform && row.Kind() == model.SettingSimple) ||
 				!isLocal(driver, map[string]json.RawMessage{key: e.Value})
 		}
 	}

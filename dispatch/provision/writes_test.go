@@ -246,7 +246,7 @@ func TestSettingThatExistingMachinesGetLaterOrNeverWarns(t *testing.T) {
 		tx := state.DryRun(s.DB.Local(), "")
 		s.Must(put(o, textSetting(key, "2"))(tx))
 		warnings, err := s.CheckWrite(tx, member)
-		if got := strings.Join(warnings, ""); err != nil || !strings.Contains(got, want) || want == "" && got != "" {
+		if got := strings.Join(warnings, ""); err != nil || !strings.Contains(got, want) || (want == "" && got != "") {
 			t.Errorf("%s at %s: %q, %v; want %q", key, o.Level, got, err, want)
 		}
 	}

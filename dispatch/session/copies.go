@@ -118,7 +118,7 @@ func (r *Relay) read(ctx context.Context, node string, row *model.HostSessionRow
 // nothing and returns Conflict.
 func (r *Relay) WriteRecording(ctx context.Context, w io.Writer, row *model.HostSessionRow) error {
 	holders := []string{row.Node, row.Copy}
-	if row.Copy == r.cfg.Node || row.Copy != "" && !r.cfg.Members()[row.Node] {
+	if row.Copy == r.cfg.Node || (row.Copy != "" && !r.cfg.Members()[row.Node]) {
 		holders = []string{row.Copy, row.Node}
 	}
 	for _, node := range holders {

@@ -117,7 +117,7 @@ func (s *Sender) attempt(ctx context.Context, w *model.Webhook, id string) (rec 
 func isDialError(err error) bool {
 	var op *net.OpError
 	var dns *net.DNSError
-	return errors.As(err, &op) && op.Op == "dial" || errors.As(err, &dns)
+	return (errors.As(err, &op) && op.Op == "dial") || errors.As(err, &dns)
 }
 
 func (s *Sender) sendSigned(ctx context.Context, w *model.Webhook, id string) (status int, answer []byte, err error) {

@@ -286,7 +286,7 @@ func TestChannelTest(t *testing.T) {
 				t.Fatal(err)
 			}
 			due, _, _ := notify.DueMessages(v)
-			return h != nil && (h.Disabled || w > 0 && len(due) == 0)
+			return h != nil && (h.Disabled || (w > 0 && len(due) == 0))
 		})
 	}
 	_, h := r.channelHealth("chat")
@@ -318,7 +318,7 @@ func TestChannelTarget(t *testing.T) {
 	} {
 		n := model.NotificationChannel{Name: "n", Value: value}
 		to, err := n.Target()
-		if want == "" && model.CodeOf(err) != model.Conflict || want != "" && (err != nil || to.Shown() != want) {
+		if (want == "" && model.CodeOf(err) != model.Conflict) || (want != "" && (err != nil || to.Shown() != want)) {
 			t.Errorf("%s: %v, %v", value, to, err)
 		}
 	}

@@ -41,7 +41,7 @@ func (t EnrollToken) WithTrust(text string) (EnrollToken, error) {
 	generation, err := strconv.ParseUint(first, 10, 64)
 	raw, rawErr := base64.RawURLEncoding.DecodeString(rest)
 	ca := len(raw) - ed25519.PublicKeySize
-	if err != nil || rawErr != nil || ca != 0 && ca != sha256.Size {
+	if err != nil || rawErr != nil || (ca != 0 && ca != sha256.Size) {
 		return t, fmt.Errorf("%w: it is no fingerprint; was it copied completely?", ErrMalformed)
 	}
 	t.Generation = generation

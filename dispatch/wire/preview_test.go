@@ -27,7 +27,7 @@ func FuzzDecompress(f *testing.F) {
 	seed, _ := Compress([]Prediction{{Effect: "removed"}, {Error: "no"}})
 	f.Add(seed)
 	f.Fuzz(func(t *testing.T, data []byte) {
-		if list, err := Decompress[Prediction](data, 2); len(list) > 2 || err != nil && !errors.Is(err, ErrMalformed) {
+		if list, err := Decompress[Prediction](data, 2); len(list) > 2 || (err != nil && !errors.Is(err, ErrMalformed)) {
 			t.Errorf("%v, %v", list, err)
 		}
 	})

@@ -98,7 +98,7 @@ func FuzzAnswerBody(f *testing.F) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if a, err := OpenAnswer(q, s, key); err == nil && (len(a.Part) > 16 || a.Code != "" && a.Part != nil) {
+		if a, err := OpenAnswer(q, s, key); err == nil && (len(a.Part) > 16 || (a.Code != "" && a.Part != nil)) {
 			t.Errorf("%+v", a)
 		}
 	})

@@ -261,7 +261,7 @@ func (s Subject) refuse(t T) {
 	if err == nil {
 		return // it needs no key, as it makes nothing
 	}
-	if !drivers.IsFinal(err) || spec.Token != "" && strings.Contains(err.Error(), spec.Token) {
+	if !drivers.IsFinal(err) || (spec.Token != "" && strings.Contains(err.Error(), spec.Token)) {
 		t.Errorf("a creation without a key: %v", err)
 	}
 	if drivers.IsFinal(errors.Unwrap(err)) {

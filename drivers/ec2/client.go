@@ -188,7 +188,7 @@ func (s *session) decode(action string, status int, data []byte) (*response, err
 		return &r, nil
 	case err == nil && failure.Code != "":
 		return nil, classify(action, status, failure)
-	case status >= 500 || status == http.StatusTooManyRequests || status == http.StatusOK && err != nil:
+	case status >= 500 || status == http.StatusTooManyRequests || (status == http.StatusOK && err != nil):
 		return nil, drivers.Unavailable(s.addressKey(), "%s: the response has the status %d, and is not from EC2", action, status)
 	}
 	return nil, drivers.Invalid(s.addressKey(), "%s: the response has the status %d, and is not from EC2", action, status)

@@ -127,7 +127,7 @@ func endpointOf(settings map[string]json.RawMessage, region string) (string, err
 		return "https://ec2." + region + ".amazonaws.com/", nil
 	}
 	u, err := url.Parse(text)
-	if err != nil || u.Scheme != "https" && u.Scheme != "http" || u.Hostname() == "" || u.User != nil || u.RawQuery != "" {
+	if err != nil || (u.Scheme != "https" && u.Scheme != "http") || u.Hostname() == "" || u.User != nil || u.RawQuery != "" {
 		return "", drivers.Invalid(keyEndpoint, "give a URL like https://ec2.eu-west-1.amazonaws.com, or none")
 	}
 	u.Path = cmp.Or(u.Path, "/")

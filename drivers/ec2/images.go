@@ -136,7 +136,7 @@ func (s *session) beginImage(ctx context.Context, want model.Image, request stri
 
 // Delete implements drivers.Deleter. An image is deleted with its snapshots.
 func (d *Driver) Delete(ctx context.Context, c drivers.Call, f drivers.Found) error {
-	if f.Owner.Organization != c.Owner.Organization || f.Kind == drivers.KindMachine && f.Key == "" {
+	if f.Owner.Organization != c.Owner.Organization || (f.Kind == drivers.KindMachine && f.Key == "") {
 		return drivers.Final(fmt.Errorf("%s was not created by this organization", f.ID))
 	}
 	if f.Kind == drivers.KindMachine {
@@ -150,7 +150,7 @@ func (d *Driver) Delete(ctx context.Context, c drivers.Call, f drivers.Found) er
 
 func (s *session) deleteImage(ctx context.Context, id string) error {
 	r, err := s.do(ctx, "DescribeImages", form{"ImageId.1": id})
-	if strings.HasPrefix(codeOf(err), "InvalidAMIID.") || err == nil && len(r.Images) == 0 {
+	if strings.HasPrefix(codeOf(err), "InvalidAMIID.") || (err == nil && len(r.Images) == 0) {
 		return nil
 	} else if err != nil {
 		return err

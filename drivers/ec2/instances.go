@@ -85,7 +85,7 @@ func (s *session) find(ctx context.Context) ([]instance, error) {
 		return nil, drivers.Final(fmt.Errorf("the tags of %.40s were changed: give it %s=%s and %s=%s again, or run muster machine forget",
 			i.ID, tagInstance, s.Key, tagOrganization, s.Owner.Organization))
 	}
-	if n := slices.IndexFunc(all, func(i instance) bool { return i.ID == s.at.id || s.at.id == "" && !i.terminated() }); n > 0 {
+	if n := slices.IndexFunc(all, func(i instance) bool { return i.ID == s.at.id || (s.at.id == "" && !i.terminated()) }); n > 0 {
 		all[0], all[n] = all[n], all[0]
 	}
 	return all, nil

@@ -95,7 +95,7 @@ func (p *plan) checkDomain(ctx context.Context) error {
 		return err
 	}
 	switch {
-	case p.endpoint.driver == driverLXC && (p.kernel != "" || p.image == "" && p.usesDisk(doc)):
+	case p.endpoint.driver == driverLXC && (p.kernel != "" || (p.image == "" && p.usesDisk(doc))):
 		err = drivers.Invalid(keyImage, "a container needs a distribution with this setting, and runs no installer")
 	case p.endpoint.driver == driverQEMU && p.image == "" && p.kernel == "" && p.usesDisk(doc) && len(doc.Devices.Disks) == 1 && doc.OS.Kernel == "":
 		err = drivers.Invalid(keyImage, "the machine has nothing to boot: give the host a distribution with this setting, or with %s and %s", keyKernel, keyInitrd)

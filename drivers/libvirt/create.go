@@ -147,7 +147,7 @@ func (p *plan) ensureDiskOn(ctx context.Context, base *volume) (created bool, er
 	name := p.disk()
 	marker := p.part(partCopied + "-" + digest(p.image+p.checksum))
 	exists, diskErr := p.pool.has(name)
-	if complete, err := p.pool.has(marker); exists && complete || err != nil || diskErr != nil {
+	if complete, err := p.pool.has(marker); (exists && complete) || err != nil || diskErr != nil {
 		return false, cmp.Or(diskErr, err)
 	}
 	// A delayed call of an old leader must not replace the disk that the new leader has put to use.

@@ -98,7 +98,7 @@ func (s *session) checkDiskUnused(p *pool, own *domain) error {
 			return errDiskInUse("the volume "+v.path+", which is based on it", "delete that volume, or make it independent with qemu-img rebase -b ''")
 		}
 	}
-	if err != nil || s.endpoint.driver != driverQEMU || own != nil && own.active() {
+	if err != nil || s.endpoint.driver != driverQEMU || (own != nil && own.active()) {
 		return err
 	}
 	return s.checkUnlocked(disks[0])

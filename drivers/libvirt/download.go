@@ -35,7 +35,7 @@ func publicURL(text string) string {
 // open requests a file from offset on. The status of the response is 200, 206 or 416.
 func (s *session) open(ctx context.Context, d download, offset uint64) (*http.Response, error) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, d.url, nil)
-	if err != nil || request.URL.Scheme != "http" && request.URL.Scheme != "https" {
+	if err != nil || (request.URL.Scheme != "http" && request.URL.Scheme != "https") {
 		return nil, drivers.Invalid(d.setting, "give a URL that begins with http:// or https://")
 	}
 	if offset > 0 {

@@ -27,7 +27,7 @@ const (
 func (d *Driver) Images(ctx context.Context, c drivers.Call) (images []model.Image, err error) {
 	found, err := d.Discover(ctx, c)
 	for _, f := range found {
-		if f.Kind != drivers.KindImage || f.Name == incomplete || f.Owner != (drivers.Owner{}) && f.Owner.Organization != c.Owner.Organization {
+		if f.Kind != drivers.KindImage || f.Name == incomplete || (f.Owner != (drivers.Owner{}) && f.Owner.Organization != c.Owner.Organization) {
 			continue
 		}
 		if strings.Contains(f.ID, "@") {

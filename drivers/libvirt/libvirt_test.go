@@ -318,11 +318,11 @@ func FuzzStream(f *testing.F) {
 			if h.Type == socket.Message && h.Procedure == procLifecycleEvent {
 				continue
 			}
-			if ended || h.Type != want && h.Status != socket.StatusError {
+			if ended || (h.Type != want && h.Status != socket.StatusError) {
 				t.Fatalf("passed %+v; the call has ended: %t", h, ended)
 			}
 			want = socket.Stream
-			ended = h.Status == socket.StatusError || h.Type == socket.Stream && len(p) == headerSize
+			ended = h.Status == socket.StatusError || (h.Type == socket.Stream && len(p) == headerSize)
 		}
 	})
 }

@@ -74,7 +74,7 @@ func (s source) checkBoot() (err error) {
 			err = errors.Join(err, drivers.Invalid(key, "it names a volume of another machine or an image"))
 		}
 		// Exported templates do not escape these values.
-		if strings.Contains(s.boot[key], "<") || key != keyArgs && !isURL(s.boot[key]) && strings.ContainsAny(s.boot[key], `&'"`) {
+		if strings.Contains(s.boot[key], "<") || (key != keyArgs && !isURL(s.boot[key]) && strings.ContainsAny(s.boot[key], `&'"`)) {
 			err = errors.Join(err, drivers.Invalid(key, "give a value without XML"))
 		}
 	}
@@ -174,7 +174,7 @@ func (s *session) checkImage(m metadata) error {
 		return err
 	}
 	size, modified, err := p.stat(m.Image)
-	if err != nil || size == m.ImageSize && modified == m.ImageTime {
+	if err != nil || (size == m.ImageSize && modified == m.ImageTime) {
 		return err
 	}
 	return drivers.Final(fmt.Errorf("the machine's base image %s has changed, and would corrupt its disk: restore the original file of %d bytes, "+

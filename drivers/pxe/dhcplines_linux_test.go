@@ -113,7 +113,7 @@ func TestDHCPServersNameTheRightFileWithThePastedLines(t *testing.T) {
 				{"", firmware(iana.EFI_ARM64)}, {"", []dhcpv4.Modifier{dhcpv4.WithOption(dhcpv4.OptClassIdentifier("d-i"))}},
 			} {
 				offer := offerFor(t, conn, n, client.options)
-				if offer.BootFileName != client.want || client.want != "" && offer.ServerIPAddr.String() != "10.9.0.5" {
+				if offer.BootFileName != client.want || (client.want != "" && offer.ServerIPAddr.String() != "10.9.0.5") {
 					t.Errorf("client %d gets %q from %s, want %q", n, offer.BootFileName, offer.ServerIPAddr, client.want)
 				}
 			}

@@ -47,7 +47,7 @@ func (a *Application) validateReactions(c *checker) {
 			executed[do.Resource] = executed[do.Resource] || do.Action != "update"
 			anyExecuted = anyExecuted || collection.IsTemplate(do.Resource)
 		}
-		anyExecuted = anyExecuted || len(h.Do) == 0 && len(h.fields["do"]) > len("null") // a template gives its actions
+		anyExecuted = anyExecuted || (len(h.Do) == 0 && len(h.fields["do"]) > len("null")) // a template gives its actions
 	}
 	for i := 0; !a.expanded && !anyExecuted && i < len(a.Entries); i++ {
 		e := &a.Entries[i]

@@ -174,7 +174,7 @@ func (c *checker) system(kind, name, punctuation, last string) {
 		return
 	}
 	for i, r := range strings.TrimSuffix(name, last) {
-		word := r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || r == '_'
+		word := (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z') || (r >= '0' && r <= '9') || r == '_'
 		if !word && (i == 0 || !strings.ContainsRune(punctuation, r)) {
 			c.fail("%s: name %q cannot contain %q there: use letters, digits and %s", kind, name, r, strings.Join(strings.Split(punctuation, ""), " "))
 			return

@@ -77,7 +77,7 @@ const maxPlainKey = 24
 func plainName(instance string) string {
 	declared, key, _ := strings.Cut(strings.TrimSuffix(instance, "]"), "[")
 	simple := strings.Map(func(r rune) rune {
-		if r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || r == '-' {
+		if (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z') || (r >= '0' && r <= '9') || r == '-' {
 			return r
 		}
 		return '_'

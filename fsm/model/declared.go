@@ -318,7 +318,7 @@ func (c *checker) declaration(p part) {
 
 // hasInstances reports whether each appends the keys of items to the name of a part.
 func hasInstances(p part) bool {
-	return p.list == "files" || p.list == "resources" || p.list == "directories" && !collection.IsTemplate(p.name())
+	return p.list == "files" || p.list == "resources" || (p.list == "directories" && !collection.IsTemplate(p.name()))
 }
 
 // declaredPart validates the fields of a resource or tree that are no templates. Valid values stand in for the required ones.
@@ -370,7 +370,7 @@ func (a *Application) validateDeclaredHandler(c *checker, p part, h *Handler, ad
 	exists := func(address string) bool {
 		kind, name, _ := strings.Cut(address, "://")
 		tree, inTree := TreeOf(name)
-		return collection.IsTemplate(address) || addresses[address] || addresses[kind+"://"] || kind == "file" && inTree && addresses["tree://"+tree]
+		return collection.IsTemplate(address) || addresses[address] || addresses[kind+"://"] || (kind == "file" && inTree && addresses["tree://"+tree])
 	}
 	for _, on := range h.On {
 		kind, _, _ := strings.Cut(on, "://")
@@ -381,7 +381,7 @@ func (a *Application) validateDeclaredHandler(c *checker, p part, h *Handler, ad
 	}
 	for i, do := range h.Do {
 		label := fmt.Sprintf("%s.do[%d]", p.place(), i)
-		if !exists(do.Resource) || len(TemplatesIn(ToJSON([]string{do.Action, do.Resource}))) == 0 && addresses[do.Resource] {
+		if !exists(do.Resource) || (len(TemplatesIn(ToJSON([]string{do.Action, do.Resource}))) == 0 && addresses[do.Resource]) {
 			a.validateAction(c, label, do)
 		}
 	}
@@ -392,7 +392,7 @@ func (a *Application) validateDeclaredHandler(c *checker, p part, h *Handler, ad
 
 // MayHaveService reports whether the application has a service on some host: it does, or the name of one is a template.
 func (a *Application) MayHaveService(name string) bool {
-	return slices.ContainsFunc(a.Services, func(s Service) bool { return s.Name == name || a.IsTemplate() && collection.IsTemplate(s.Name) })
+	return slices.ContainsFunc(a.Services, func(s Service) bool { return s.Name == name || (a.IsTemplate() && collection.IsTemplate(s.Name)) })
 }
 
 // IsPlain reports whether a resource of format 2 is the same resource on all hosts that have it: it has no each, and its fields are no

@@ -68,7 +68,7 @@ func readStruct(dec *jsontext.Decoder, v any) error {
 	s := reflect.ValueOf(v).Elem()
 	_, readsItself := v.(json.Unmarshaler)
 	carrier, carries := v.(preserver)
-	if s.Kind() != reflect.Struct || !carries && (readsItself || dec.PeekKind() != '{') {
+	if s.Kind() != reflect.Struct || (!carries && (readsItself || dec.PeekKind() != '{')) {
 		return errors.ErrUnsupported
 	}
 	if !carries {

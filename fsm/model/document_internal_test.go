@@ -40,7 +40,7 @@ func TestFieldNamesAreCaseSensitive(t *testing.T) {
 		{`{"li` + "\u017f" + `t": []}`, `which differs from "list" only`}, // the long s, which counts as an s where case does not
 	} {
 		_, err := Decode[doc]([]byte(c.body))
-		if c.want == "" && err != nil || c.want != "" && (CodeOf(err) != Invalid || !strings.Contains(err.Error(), c.want)) {
+		if (c.want == "" && err != nil) || (c.want != "" && (CodeOf(err) != Invalid || !strings.Contains(err.Error(), c.want))) {
 			t.Errorf("%s: %v, want %q", c.body, err, c.want)
 		}
 		if _, err := Merge(doc{}, []byte(c.body)); c.want != "" && CodeOf(err) != Invalid {

@@ -125,7 +125,7 @@ func TestMergeRefuses(t *testing.T) {
 		}
 	}
 	got, err := model.Merge(doc, []byte(`{"link":"l","value":null}`))
-	if err != nil || got.Key != "k" || got.Link != "l" || string(got.Value) != "null" && got.Value != nil {
+	if err != nil || got.Key != "k" || got.Link != "l" || (string(got.Value) != "null" && got.Value != nil) {
 		t.Errorf("%+v %v", got, err)
 	}
 	if doc.Link != "" || string(doc.Value) != "1" {
@@ -206,7 +206,7 @@ func TestInvalidPathsModesAndOwners(t *testing.T) {
 			t.Fatal(err)
 		}
 		err = f.Validate()
-		if c.text == "" && err != nil || c.text != "" && (model.CodeOf(err) != model.Invalid || !strings.Contains(fmt.Sprint(err), c.text)) {
+		if (c.text == "" && err != nil) || (c.text != "" && (model.CodeOf(err) != model.Invalid || !strings.Contains(fmt.Sprint(err), c.text))) {
 			t.Errorf("%s: %v, want a message with %q", c.file, err, c.text)
 		}
 	}
@@ -276,7 +276,7 @@ func TestInvalidSettings(t *testing.T) {
 		{model.Setting{Key: "k", Schema: []byte(`[]`)}, "an object"}, {model.Setting{Key: "k", Schema: []byte(`{"final":"x"}`)}, "final must be true or false"},
 	} {
 		err := c.s.Validate()
-		if c.text == "" && err != nil || c.text != "" && (model.CodeOf(err) != model.Invalid || !strings.Contains(fmt.Sprint(err), c.text)) {
+		if (c.text == "" && err != nil) || (c.text != "" && (model.CodeOf(err) != model.Invalid || !strings.Contains(fmt.Sprint(err), c.text))) {
 			t.Errorf("%+v: %v, want a message with %q", c.s, err, c.text)
 		}
 	}

@@ -52,7 +52,7 @@ type Correction struct {
 }
 
 // Hindered reports whether an attempt has failed, or the agent waits for something before it makes one.
-func (c Correction) Hindered() bool { return c.Attempts > 0 || c.Attempts == 0 && c.Error != "" }
+func (c Correction) Hindered() bool { return c.Attempts > 0 || (c.Attempts == 0 && c.Error != "") }
 
 // String describes the attempts for people.
 func (c Correction) String() string {

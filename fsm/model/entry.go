@@ -161,7 +161,7 @@ func (e *Entry) IsData(attribute string) bool {
 		return false
 	}
 	d, _ := collection.Get(e.Collection)
-	return d.IsScript(attribute) || e.binding.Expanded && d.IsID(attribute)
+	return d.IsScript(attribute) || (e.binding.Expanded && d.IsID(attribute))
 }
 
 // Label names the entry in errors: `resource "links/current"`.

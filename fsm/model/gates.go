@@ -51,9 +51,9 @@ func (g Gates) Weakens(old Gates) bool {
 	was, wasShare := Waves{Batch: old.MaxHosts}.batch()
 	is, isShare := Waves{Batch: g.MaxHosts}.batch()
 	added := func(window string) bool { return !slices.Contains(old.Windows, window) }
-	return old.ApprovalAbove != nil && (g.ApprovalAbove == nil || *g.ApprovalAbove > *old.ApprovalAbove) ||
-		was > 0 && (is == 0 || is > was || isShare != wasShare) ||
-		len(old.Windows) > 0 && (len(g.Windows) == 0 || slices.ContainsFunc(g.Windows, added))
+	return (old.ApprovalAbove != nil && (g.ApprovalAbove == nil || *g.ApprovalAbove > *old.ApprovalAbove)) ||
+		(was > 0 && (is == 0 || is > was || isShare != wasShare)) ||
+		(len(old.Windows) > 0 && (len(g.Windows) == 0 || slices.ContainsFunc(g.Windows, added)))
 }
 
 // Opens returns the first time from now on at which a change may begin. That is now while a window is open, or without windows. It is zero if

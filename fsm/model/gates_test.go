@@ -57,7 +57,7 @@ func TestAtIsTheNextSuchTimeWithinAWeek(t *testing.T) {
 		"sat 02:00": "2026-01-31 03:00", "sat 02:00 UTC": "2026-02-07 02:00", "01:30": "2026-02-01 02:30", "2026-02-01 10:00": "2026-02-01 11:00",
 		"2026-02-01T10:00:00Z": "2026-02-01 10:00", "2026-01-30T10:00:00Z": "", "2026-02-08T10:00:00Z": "", "soon": "", "": "",
 	} {
-		if got, err := ParseAt(text, now, zone); (err != nil) != (want == "") || err == nil && !got.Equal(utc(t, want)) {
+		if got, err := ParseAt(text, now, zone); (err != nil) != (want == "") || (err == nil && !got.Equal(utc(t, want))) {
 			t.Errorf("%q: %s, %v; want %q", text, got, err, want)
 		}
 	}

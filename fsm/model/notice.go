@@ -41,12 +41,12 @@ func (n *NotificationChannel) Target() (ChannelTarget, error) {
 		Codes      []string        `json:"codes"`
 		WebHookURL string          `json:"webHookUrl"`
 	}
-	if json.Unmarshal([]byte(n.Value), &v) != nil || len(v.To) == 0 && v.WebHookURL == "" {
+	if json.Unmarshal([]byte(n.Value), &v) != nil || (len(v.To) == 0 && v.WebHookURL == "") {
 		return ChannelTarget{}, Errorf(Conflict, `the value of channel %q has no target: give {"to": "ops@example.org"} for mail, or {"webHookUrl": "https://..."}`, n.Name)
 	}
 	if v.WebHookURL != "" {
 		u, err := url.Parse(v.WebHookURL)
-		if err != nil || u.Scheme != "https" && u.Scheme != "http" || u.Hostname() == "" || u.User != nil {
+		if err != nil || (u.Scheme != "https" && u.Scheme != "http") || u.Hostname() == "" || u.User != nil {
 			return ChannelTarget{}, Errorf(Conflict, "webHookUrl in the value of channel %q is not a valid URL: give one like https://chat.example.org/in/...", n.Name)
 		}
 		return ChannelTarget{URL: u}, nil
@@ -108,5 +108,5 @@ func (n *NotificationChannel) Wants(action string) bool {
 			return v.Active && !n.Paused
 		}
 	}
-	return action == NoticeQuestion && n.Wants(NoticeDrift) || action == NoticeGate && n.Wants(NoticeError)
+	return (action == NoticeQuestion && n.Wants(NoticeDrift)) || (action == NoticeGate && n.Wants(NoticeError))
 }

@@ -77,7 +77,7 @@ func (o *Orchestration) Validate() error {
 	switch {
 	case o.Query != "" && len(o.Hostgroups) > 0:
 		c.fail("give the hosts in query or in orderedHostGroup, not in both")
-	case o.Query != "" && strings.TrimSpace(o.Query) == "" || len(o.Query) > maxRunQuery:
+	case (o.Query != "" && strings.TrimSpace(o.Query) == "") || len(o.Query) > maxRunQuery:
 		c.fail(`query: give a selector of at most %d bytes; "*" selects all hosts`, maxRunQuery)
 	}
 	c.orderedGroups(o.Hostgroups)
@@ -184,7 +184,7 @@ func Interpolate(argv []string, value func(name string) (string, bool)) (out []s
 	for _, arg := range argv {
 		out = append(out, placeholder.ReplaceAllStringFunc(arg, func(found string) string {
 			name, closed := strings.CutSuffix(strings.TrimPrefix(found, "${_host."), "}")
-			if key, isLabel := strings.CutPrefix(name, "labels."); !closed || name != "name" && name != "environment" && (!isLabel || key == "") {
+			if key, isLabel := strings.CutPrefix(name, "labels."); !closed || (name != "name" && name != "environment" && (!isLabel || key == "")) {
 				err = Errorf(Invalid, "%.60s is unknown: use ${_host.name}, ${_host.environment} or ${_host.labels.KEY}; facts are not trusted", found)
 				return ""
 			}

@@ -63,7 +63,7 @@ func (p *Package) validate(c *checker) {
 	switch {
 	case p.Latest() && p.Version != "":
 		c.fail("package %q: ensure is latest, but a version is stated: remove one of them", p.Name)
-	case p.Absent() && (p.Version != "" || p.Hold != nil && *p.Hold):
+	case p.Absent() && (p.Version != "" || (p.Hold != nil && *p.Hold)):
 		c.fail("package %q: an absent package has no version and no hold: remove them", p.Name)
 	case !p.Absent() && !p.Latest() && p.Ensure != "" && p.Ensure != "present":
 		c.fail("package %q: ensure is %q: use present or absent, or in format 2 latest", p.Name, p.Ensure)

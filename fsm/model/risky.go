@@ -61,7 +61,7 @@ func (c *checker) risky(label string, r *Risky) {
 func (c *checker) command(label string, argv []string) {
 	switch line := strings.Join(argv, " "); {
 	case len(argv) == 0:
-	case argv[0] == "" || !path.IsAbs(argv[0]) && strings.ContainsAny(argv[0], "/ "):
+	case argv[0] == "" || (!path.IsAbs(argv[0]) && strings.ContainsAny(argv[0], "/ ")):
 		c.fail(`%s must begin with the name or the absolute path of a program; for a shell, write ["sh", "-c", "..."]`, label)
 	case len(line) > maxRiskyCommand || strings.ContainsRune(line, 0):
 		c.fail("%s has a NUL character or more than %d bytes: put it into a script", label, maxRiskyCommand)

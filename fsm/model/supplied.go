@@ -87,7 +87,7 @@ func (s *Setting) validateSource() error {
 		return Errorf(Invalid, "setting %q has %s: keep one", s.Key, strings.Join(given, " and "))
 	case s.Sealed != "" && !looksSealed(s.Sealed):
 		return Errorf(Invalid, "setting %q: this is no sealed value: write what muster setting seal prints", s.Key)
-	case len(s.Hosts) > maxRoleSelector || s.Hosts != "" && strings.TrimSpace(s.Hosts) == "":
+	case len(s.Hosts) > maxRoleSelector || (s.Hosts != "" && strings.TrimSpace(s.Hosts) == ""):
 		return Errorf(Invalid, "setting %q: hosts: give a selector of at most %d bytes, like role:web env:Prod", s.Key, maxRoleSelector)
 	}
 	return checkGenerate("setting", s.Key, s.Generate)

@@ -27,7 +27,7 @@ func TestUnusedPartsOfADocumentAreNamed(t *testing.T) {
 		{setting, `{"key": "a", "link": "l", "property": "p"}`, "neither counts"},
 		{setting, `{"key": "a", "schema": {"secrett": true}}`, `schema: there is no keyword "secrett": is "secret" meant?`},
 	} {
-		if got := strings.Join(UnusedParts(c.typ, []byte(c.doc)), "; "); c.want == "" && got != "" || !strings.Contains(got, c.want) {
+		if got := strings.Join(UnusedParts(c.typ, []byte(c.doc)), "; "); (c.want == "" && got != "") || !strings.Contains(got, c.want) {
 			t.Errorf("%s: %q, want %q", c.doc, got, c.want)
 		}
 	}

@@ -67,7 +67,7 @@ func (w Waves) Validate() error {
 	if w.Batch == "" || w.Batch == BatchAll {
 		return nil
 	}
-	if n, percent := w.batch(); n < 1 || percent && n > 100 {
+	if n, percent := w.batch(); n < 1 || (percent && n > 100) {
 		return Errorf(Invalid, "batch is %.40q: give a number of hosts like 5, a share from 1%% to 100%%, or all", w.Batch)
 	}
 	return nil

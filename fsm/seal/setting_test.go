@@ -49,7 +49,7 @@ func FuzzOpenSetting(f *testing.F) {
 	f.Add("0.")
 	f.Fuzz(func(t *testing.T, text string) {
 		value, err := OpenSetting([][]byte{[]byte("secret")}, sealedPath, text)
-		if err == nil && value != "hunter2" || err != nil && strings.Contains(err.Error(), "hunter2") {
+		if (err == nil && value != "hunter2") || (err != nil && strings.Contains(err.Error(), "hunter2")) {
 			t.Errorf("%q, %v", value, err)
 		}
 	})

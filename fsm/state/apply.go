@@ -140,19 +140,19 @@ func wellFormed(c *Commit) bool {
 	for i := range c.Writes {
 		w := &c.Writes[i]
 		if checkNames(w.Table, w.Key, w.Ranges) != nil ||
-			w.Delete && (w.Create || len(w.Ranges) > 0) || !ascending(w.Ranges) {
+			(w.Delete && (w.Create || len(w.Ranges) > 0)) || !ascending(w.Ranges) {
 			return false
 		}
 		if i == 0 {
 			continue
 		}
 		prev := &c.Writes[i-1]
-		if strings.Compare(prev.Table, w.Table) > 0 || prev.Table == w.Table && prev.Key >= w.Key {
+		if strings.Compare(prev.Table, w.Table) > 0 || (prev.Table == w.Table && prev.Key >= w.Key) {
 			return false
 		}
 	}
 	for i, n := range c.Events {
-		if n.Write < 0 || n.Write >= len(c.Writes) || i > 0 && n.Write <= c.Events[i-1].Write {
+		if n.Write < 0 || n.Write >= len(c.Writes) || (i > 0 && n.Write <= c.Events[i-1].Write) {
 			return false
 		}
 	}

@@ -43,7 +43,7 @@ func (v *View) Position() Position { return Position{v.st, v.pub.restores, v.pub
 
 // Before reports whether p is an earlier state than q.
 func (p Position) Before(q Position) bool {
-	return p.restores < q.restores || p.restores == q.restores && p.index < q.index
+	return p.restores < q.restores || (p.restores == q.restores && p.index < q.index)
 }
 
 // Difference says in which rows and ranges two states may differ. It looks up the first dependencies in the change history. Once that

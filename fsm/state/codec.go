@@ -199,7 +199,7 @@ func (d *decoder) uvarint() uint64 {
 		if d.err != nil {
 			return 0
 		}
-		if shift == 63 && b > 1 || shift > 63 {
+		if (shift == 63 && b > 1) || shift > 63 {
 			d.fail("number too large")
 			return 0
 		}

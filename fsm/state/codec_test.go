@@ -99,7 +99,7 @@ func FuzzDecodeCommit(f *testing.F) {
 		c, err := state.DecodeCommit(data)
 		if err != nil {
 			var newer *state.SchemaError
-			if !errors.Is(err, state.ErrDecode) || c == nil && !errors.As(err, &newer) && len(data) > 0 && data[0] == 1 {
+			if !errors.Is(err, state.ErrDecode) || (c == nil && !errors.As(err, &newer) && len(data) > 0 && data[0] == 1) {
 				t.Errorf("commit %v, error %v", c, err)
 			}
 			return

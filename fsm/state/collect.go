@@ -157,7 +157,7 @@ func (c *collection) isStale(ctx context.Context, s *sweep, key string) (bool, e
 		return referenced && covered, nil
 	case !s.last(): // the other cases need no sweep
 		return false, nil
-	case !upload || exists && head.nonce == nonce:
+	case !upload || (exists && head.nonce == nonce):
 		return true, nil
 	}
 	hasChunks := false
@@ -248,7 +248,7 @@ func (c *collection) flush(ctx context.Context) error {
 
 func markUnreferenced(tx *Tx, keys []string) error {
 	for _, key := range keys {
-		if tx.row(tableUnreferenced, key) != nil || isContent(key) && !tx.exists(tableContents, key) {
+		if tx.row(tableUnreferenced, key) != nil || (isContent(key) && !tx.exists(tableContents, key)) {
 			continue
 		}
 		if err := putRaw(tx, tableUnreferenced, key, binary.AppendVarint(nil, tx.Now().Unix())); err != nil {

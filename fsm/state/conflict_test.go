@@ -195,7 +195,7 @@ func TestRepeatedCommitWithOldBase(t *testing.T) {
 		if tooOld && again == first {
 			both++
 		}
-		if again != first && again.Outcome != state.TooOld || again != first && !tooOld {
+		if (again != first && again.Outcome != state.TooOld) || (again != first && !tooOld) {
 			t.Fatalf("step %d: the repeat is %+v, the first was %+v", n, again, first)
 		}
 		update(t, db, changesTo("2", n))

@@ -96,7 +96,7 @@ func (r *ring) add(e Event) {
 
 func (v Version) compare(w Version) int {
 	switch {
-	case v.Index < w.Index || v.Index == w.Index && v.Pos < w.Pos:
+	case v.Index < w.Index || (v.Index == w.Index && v.Pos < w.Pos):
 		return -1
 	case v == w:
 		return 0

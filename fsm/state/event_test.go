@@ -55,7 +55,7 @@ func TestEventsReportChanges(t *testing.T) {
 	var got []string
 	for i, e := range evs {
 		got = append(got, fmt.Sprintf("%s %s %s %s", e.Org, e.Kind, e.Object, e.Actor))
-		if i > 0 && (e.Version.Index < evs[i-1].Version.Index || e.Version == evs[i-1].Version) || e.Time.IsZero() {
+		if (i > 0 && (e.Version.Index < evs[i-1].Version.Index || e.Version == evs[i-1].Version)) || e.Time.IsZero() {
 			t.Errorf("event %d: version %s after %s, time %v", i, e.Version, evs[i-1].Version, e.Time)
 		}
 	}

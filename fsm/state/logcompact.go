@@ -187,7 +187,7 @@ func expiredChunks(v *View, log string, k LogRetention) []string {
 			continue
 		}
 		bytes += len(rec.value)
-		if k.Bytes > 0 && k.Author == nil && bytes > k.Bytes || k.Age > 0 && v.Now().Sub(mustChunkHead(rec).to) > k.Age {
+		if (k.Bytes > 0 && k.Author == nil && bytes > k.Bytes) || (k.Age > 0 && v.Now().Sub(mustChunkHead(rec).to) > k.Age) {
 			return keys[:i+1]
 		}
 	}

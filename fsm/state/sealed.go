@@ -163,7 +163,7 @@ func decodeDataKeys(value []byte) (*DataKeys, error) {
 
 // IsClusterKeyRow reports whether a row holds keys of the cluster itself, which a restore does not replace.
 func IsClusterKeyRow(table, key string) bool {
-	return table == tableClusterKey || table == tableDataKeys && key == DomainCluster
+	return table == tableClusterKey || (table == tableDataKeys && key == DomainCluster)
 }
 
 // sealed reports whether a record's value is encrypted. Of the store's own tables only those of contents are; values in

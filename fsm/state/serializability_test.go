@@ -84,7 +84,7 @@ func TestAppliedTransactionsAreSerializable(t *testing.T) {
 				least = 60 // so that some grow too old
 			}
 			for range 4000 + 100*least {
-				if len(waiting) < least || len(waiting) < least+6 && r.IntN(2) == 0 {
+				if len(waiting) < least || (len(waiting) < least+6 && r.IntN(2) == 0) {
 					o := open{seed: r.Uint64() >> 32}
 					seen := &strings.Builder{}
 					c, err := db.Store().Attempt(state.TxOptions{}, randomTx(o.seed, seen))

@@ -301,7 +301,7 @@ func readRecord(in *bufio.Reader) (tag byte, payload []byte, err error) {
 }
 
 func (l *loader) record(tag byte, payload []byte) error {
-	if (l.history == nil) != (tag == tagMeta) || (tag == tagChanges || tag == tagCommits) && len(l.history.generations) == 0 {
+	if (l.history == nil) != (tag == tagMeta) || ((tag == tagChanges || tag == tagCommits) && len(l.history.generations) == 0) {
 		return fmt.Errorf("%w a snapshot: its records are out of order", ErrDecode)
 	}
 	if tag == tagRow {

@@ -41,7 +41,7 @@ func checkRanges(t *testing.T, reader string, r state.Reader, want map[string]ta
 			t.Fatalf("%s: Keys(%q) = %q, want %q", reader, rng, got, keys)
 		}
 		first, ok := state.Find[tagged](r, rng)
-		if ok != (len(keys) > 0) || ok && first.ID != keys[0] {
+		if ok != (len(keys) > 0) || (ok && first.ID != keys[0]) {
 			t.Fatalf("%s: Find(%q) = %+v, %v; want one of %q", reader, rng, first, ok, keys)
 		}
 		for i, row := range state.List[tagged](r, rng) {

@@ -23,7 +23,7 @@ func jsonFields(ptr any) map[string]bool {
 	for _, f := range reflect.VisibleFields(t) {
 		name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
 		switch {
-		case !f.IsExported() || name == "-" || f.Anonymous && name == "":
+		case !f.IsExported() || name == "-" || (f.Anonymous && name == ""):
 		case name == "":
 			known[f.Name] = true
 		default:

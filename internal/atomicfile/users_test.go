@@ -30,7 +30,7 @@ func TestNoOtherCodeReplacesFiles(t *testing.T) {
 	var found []string
 	root := os.DirFS(filepath.Join("..", ".."))
 	must(t, fs.WalkDir(root, ".", func(path string, d fs.DirEntry, err error) error {
-		if err == nil && d.IsDir() && (path == "test" || len(path) > 1 && path[0] == '.') {
+		if err == nil && d.IsDir() && (path == "test" || (len(path) > 1 && path[0] == '.')) {
 			return fs.SkipDir
 		}
 		if err != nil || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {

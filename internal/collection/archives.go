@@ -90,7 +90,7 @@ func (a *Archive) Validate(string) error {
 		return checkPath("source", a.Source)
 	}
 	switch u, err := url.Parse(a.Source); {
-	case err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" || strings.ContainsFunc(a.Source, unicode.IsSpace):
+	case err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https") || strings.ContainsFunc(a.Source, unicode.IsSpace):
 		return errors.New("source must be an absolute path, or an http or https URL")
 	case u.User != nil:
 		return errors.New("source contains credentials: state them as username and password")

@@ -37,7 +37,7 @@ func (c *CronEntry) Validate(string) error {
 		return err
 	}
 	for name, value := range c.Environment {
-		if len(name)+len(value) > maxCronText || strings.Contains(value, `"`) && strings.Contains(value, "'") {
+		if len(name)+len(value) > maxCronText || (strings.Contains(value, `"`) && strings.Contains(value, "'")) {
 			return fmt.Errorf("environment: cron cannot read %.40s, which has both kinds of quotes or more than %d bytes", name, maxCronText)
 		}
 	}
@@ -87,7 +87,7 @@ func (f cronField) accepts(item string) bool {
 	if from, to, isRange := strings.Cut(span, "-"); isRange {
 		return f.number(from) >= f.first && f.number(from) <= f.number(to)
 	}
-	return span == "*" || !hasStep && f.number(span) >= f.first
+	return span == "*" || (!hasStep && f.number(span) >= f.first)
 }
 
 // number returns the value of a number or word, or -1.

@@ -29,7 +29,7 @@ func Decode(id string, want json.RawMessage, into Attributes) error {
 	}
 	// The name in the application is not known here: any text may stand in its place.
 	before, after, named := strings.Cut(into.ID("\x00"), "\x00")
-	if rest, ok := strings.CutPrefix(id, before); !ok || !strings.HasSuffix(rest, after) || !named && rest != "" {
+	if rest, ok := strings.CutPrefix(id, before); !ok || !strings.HasSuffix(rest, after) || (!named && rest != "") {
 		return fmt.Errorf("the attributes describe %q, not %q", into.ID("NAME"), id)
 	}
 	return nil

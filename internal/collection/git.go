@@ -55,11 +55,11 @@ func (c *Checkout) Validate(string) error {
 		return errors.New("url, username and password must not contain control characters")
 	case c.Ensure == "absent":
 		return nil
-	case !gitURL.MatchString(c.URL) || err != nil && strings.Contains(c.URL, "://"):
+	case !gitURL.MatchString(c.URL) || (err != nil && strings.Contains(c.URL, "://")):
 		return errors.New("url must begin with https://, http://, ssh://, git://, file:// or /, or be like git@example.org:shop.git")
 	case err == nil && u.User != nil && (u.Scheme != "ssh" || strings.Contains(u.User.String(), ":")):
 		return errors.New("url contains credentials: state them as username and password")
-	case c.Password != "" && (err != nil || u.Scheme != "http" && u.Scheme != "https"):
+	case c.Password != "" && (err != nil || (u.Scheme != "http" && u.Scheme != "https")):
 		return errors.New("password needs an https or http url: state key for SSH")
 	}
 	return nil

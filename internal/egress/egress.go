@@ -68,7 +68,7 @@ func (d *Dialer) lookUp(ctx context.Context, host string) ([]netip.Addr, error) 
 		return []netip.Addr{a}, nil
 	}
 	addrs, err := d.Resolve(ctx, host)
-	if dns, ok := errors.AsType[*net.DNSError](err); err == nil || ok && dns.IsNotFound {
+	if dns, ok := errors.AsType[*net.DNSError](err); err == nil || (ok && dns.IsNotFound) {
 		return addrs, nil
 	}
 	return nil, &net.DNSError{Name: host, Err: "the name cannot be resolved now", IsTemporary: true, UnwrapErr: ctx.Err()}

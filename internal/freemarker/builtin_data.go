@@ -97,7 +97,7 @@ func (c *call) scalarYAML(v *Value) string {
 	}
 	var b strings.Builder
 	for _, r := range c.json(v) {
-		if r >= 0x7f && r <= 0x9f || r == 0x2028 || r == 0x2029 || r == 0xfeff || r == 0xfffe || r == 0xffff { // JSON allows them, YAML does not
+		if (r >= 0x7f && r <= 0x9f) || r == 0x2028 || r == 0x2029 || r == 0xfeff || r == 0xfffe || r == 0xffff { // JSON allows them, YAML does not
 			fmt.Fprintf(&b, `\u%04x`, r)
 		} else {
 			b.WriteRune(r)
@@ -222,7 +222,7 @@ func (c *call) versionAtLeast() *Value {
 		a = strings.TrimLeft(a, "0")
 		b = strings.TrimLeft(b, "0")
 		if a != b {
-			return Bool(len(a) > len(b) || len(a) == len(b) && a > b)
+			return Bool(len(a) > len(b) || (len(a) == len(b) && a > b))
 		}
 	}
 	return Bool(true)

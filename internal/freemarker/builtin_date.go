@@ -135,10 +135,10 @@ func javaLayout(s string) (string, bool) {
 		for i+n < len(s) && s[i+n] == c {
 			n++
 		}
-		if c >= '0' && c <= '9' || c == '_' {
+		if (c >= '0' && c <= '9') || c == '_' {
 			return "", false
 		}
-		if c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' {
+		if (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') {
 			layout, ok := javaField(c, n)
 			if !ok {
 				return "", false

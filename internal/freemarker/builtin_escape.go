@@ -58,7 +58,7 @@ func scriptText(s string, isJSON bool) string {
 			b.WriteString(`\/`)
 		case c == '<' && (i == len(runes)-1 || at(i+1) == '!' || at(i+1) == '?'):
 			code(c)
-		case c == '>' && (i == 0 || i == 1 && dashOrBracket(at(0)) || i > 1 && dashOrBracket(at(i-1)) && at(i-1) == at(i-2)):
+		case c == '>' && (i == 0 || (i == 1 && dashOrBracket(at(0))) || (i > 1 && dashOrBracket(at(i-1)) && at(i-1) == at(i-2))):
 			if isJSON {
 				code(c)
 			} else {
@@ -125,7 +125,7 @@ func (c *call) url() *Value {
 	}
 	var b strings.Builder
 	for _, x := range bytes {
-		if x >= '0' && x <= '9' || x >= 'A' && x <= 'Z' || x >= 'a' && x <= 'z' || strings.IndexByte(keep, x) >= 0 {
+		if (x >= '0' && x <= '9') || (x >= 'A' && x <= 'Z') || (x >= 'a' && x <= 'z') || strings.IndexByte(keep, x) >= 0 {
 			b.WriteByte(x)
 		} else {
 			fmt.Fprintf(&b, "%%%02X", x)

@@ -67,7 +67,7 @@ func (c *call) join() *Value {
 		case kindList, kindObject, kindMacro, kindMatch, kindMarkup:
 			c.fail(Type, "item %d of %s is %s, which ?join cannot print", i+1, c.r.code(c.x.of), v.kindName())
 		}
-		if b.Len() > 0 || i > 0 && slices.ContainsFunc(items[:i], func(v *Value) bool { return v != nil }) {
+		if b.Len() > 0 || (i > 0 && slices.ContainsFunc(items[:i], func(v *Value) bool { return v != nil })) {
 			b.WriteString(sep)
 		}
 		b.WriteString(c.r.text(c.x.of, v))
@@ -298,7 +298,7 @@ func (c *call) each() *Value {
 			break
 		}
 		dropping = dropping && got.flag
-		if name == "drop_while" && !dropping || name != "drop_while" && got.flag {
+		if (name == "drop_while" && !dropping) || (name != "drop_while" && got.flag) {
 			out = append(out, v)
 		}
 	}

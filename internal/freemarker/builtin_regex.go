@@ -86,7 +86,7 @@ func (c *call) replace() *Value {
 	if strings.Contains(flags, "f") {
 		n = 1
 	}
-	if !strings.ContainsAny(flags, "ri") || old == "" && !strings.Contains(flags, "r") {
+	if !strings.ContainsAny(flags, "ri") || (old == "" && !strings.Contains(flags, "r")) {
 		c.pattern("", flags, "")
 		count := strings.Count(s, old)
 		if old == "" {

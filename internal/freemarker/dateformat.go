@@ -25,7 +25,7 @@ func javaDate(pattern string, t time.Time) (string, bool) {
 			n++
 		}
 		switch {
-		case c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z':
+		case (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z'):
 			s, ok := dateField(c, n, t)
 			if !ok {
 				return "", false

@@ -74,7 +74,7 @@ func parseDecimal(s string) (decimal, error) {
 		rest = rest[1:]
 	}
 	whole, frac, dotted := strings.Cut(rest, ".")
-	if !allDigits(whole) || dotted && !allDigits(frac) {
+	if !allDigits(whole) || (dotted && !allDigits(frac)) {
 		return decimal{}, fmt.Errorf("not a number")
 	}
 	if len(whole) > MaxDigits || len(frac) > MaxDigits {
@@ -186,9 +186,9 @@ func divide(num, den *big.Int, how rounding) *big.Int {
 	case halfUp:
 		away = half >= 0
 	case halfEven:
-		away = half > 0 || half == 0 && q.Bit(0) == 1
+		away = half > 0 || (half == 0 && q.Bit(0) == 1)
 	case halfCeiling:
-		away = half > 0 || half == 0 && sign > 0
+		away = half > 0 || (half == 0 && sign > 0)
 	case toFloor:
 		away = sign < 0
 	case toCeiling:

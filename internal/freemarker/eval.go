@@ -257,7 +257,7 @@ func (x *indexExpr) eval(r *renderer) *Value {
 func (r *renderer) slice(x *indexExpr, of *Value, g *numberRange) *Value {
 	var units []uint16
 	var size int64
-	text := of.isText() && of.kind != kindEmpty || of.kind == kindNumber // a number is cut like its text
+	text := (of.isText() && of.kind != kindEmpty) || of.kind == kindNumber // a number is cut like its text
 	switch {
 	case text:
 		units = utf16Of(r.text(x.of, of))

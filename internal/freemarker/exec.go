@@ -272,7 +272,7 @@ func (n *settingNode) exec(r *renderer) signal {
 		case v.text == "c":
 			yes = "true"
 			no = "false"
-		case !ok || yes == "" && no == "":
+		case !ok || (yes == "" && no == ""):
 			bad("a boolean format is two strings with a comma between, such as \"yes,no\", or \"c\"")
 		}
 		r.format.yes = yes

@@ -83,7 +83,7 @@ func lex(src *source, o Options) []*piece {
 			continue
 		}
 		l.pieces = append(l.pieces, p)
-		if p.kind == pieceBad || p.tokens != nil && p.tokens[len(p.tokens)-1].kind == tokError {
+		if p.kind == pieceBad || (p.tokens != nil && p.tokens[len(p.tokens)-1].kind == tokError) {
 			break
 		}
 	}
@@ -203,10 +203,10 @@ func (l *lexer) tag(rest string) *piece {
 		skip = 3
 	}
 	n := skip
-	for n < len(rest) && (rest[n] >= 'a' && rest[n] <= 'z' || rest[n] >= 'A' && rest[n] <= 'Z' || rest[n] == '_') {
+	for n < len(rest) && ((rest[n] >= 'a' && rest[n] <= 'z') || (rest[n] >= 'A' && rest[n] <= 'Z') || rest[n] == '_') {
 		n++
 	}
-	if n == skip || rest[skip] >= 'A' && rest[skip] <= 'Z' {
+	if n == skip || (rest[skip] >= 'A' && rest[skip] <= 'Z') {
 		return nil
 	}
 	p.name = rest[skip:n]

@@ -43,7 +43,7 @@ func (e *element) sibling(by int) *element {
 
 // atTop says that e stands directly in the file.
 func (e *element) atTop() bool {
-	return e.parent == nil || e.parent.parent == nil && e.parent.kind == elMixed
+	return e.parent == nil || (e.parent.parent == nil && e.parent.kind == elMixed)
 }
 
 // closed says that others see e as one thing, whatever it holds.
@@ -89,7 +89,7 @@ type lineTable []int
 func linesOf(text string) lineTable {
 	t := lineTable{0}
 	for i := 0; i < len(text); i++ {
-		if text[i] == '\n' || text[i] == '\r' && (i+1 >= len(text) || text[i+1] != '\n') {
+		if text[i] == '\n' || (text[i] == '\r' && (i+1 >= len(text) || text[i+1] != '\n')) {
 			t = append(t, i+1)
 		}
 	}

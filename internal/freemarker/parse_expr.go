@@ -91,7 +91,7 @@ func reserved(w string) bool {
 // name takes a plain name.
 func (e *exprParser) name(what string) string {
 	t := e.peek()
-	if t.kind != tokName || !t.quoted && reserved(t.text) {
+	if t.kind != tokName || (!t.quoted && reserved(t.text)) {
 		e.unexpected(what)
 	}
 	return e.take().text
@@ -243,7 +243,7 @@ func (e *exprParser) unary() expr {
 func (e *exprParser) postfix(x expr) expr {
 	for {
 		t := e.peek()
-		if t.kind != tokOp || e.tight && t.spaced {
+		if t.kind != tokOp || (e.tight && t.spaced) {
 			return x
 		}
 		switch t.text {

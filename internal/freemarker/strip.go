@@ -79,7 +79,7 @@ func (s *stripper) run(e *element) {
 	}
 	left := s.trimLeftOf(e)
 	right := s.trimRightOf(e)
-	if !s.on || p.text == "" || e.atTop() && e.sibling(-1) == nil {
+	if !s.on || p.text == "" || (e.atTop() && e.sibling(-1) == nil) {
 		return
 	}
 	head := 0
@@ -127,7 +127,7 @@ func lastBreak(s string) int { return strings.LastIndexAny(s, "\r\n") + 1 }
 func (s *stripper) headToStrip(e *element) int {
 	text := e.piece.text
 	n := firstBreak(text)
-	if n == 0 && !e.col1 || !allBlank(text[:n]) {
+	if (n == 0 && !e.col1) || !allBlank(text[:n]) {
 		return 0
 	}
 	for x := e.leafBefore(); x != nil && x.end == e.begin; x = x.leafBefore() {
@@ -142,7 +142,7 @@ func (s *stripper) headToStrip(e *element) int {
 func (s *stripper) tailToStrip(e *element) int {
 	text := e.piece.text
 	n := lastBreak(text)
-	if n == 0 && !e.col1 || !allBlank(text[n:]) {
+	if (n == 0 && !e.col1) || !allBlank(text[n:]) {
 		return 0
 	}
 	for x := e.leafAfter(); x != nil && x.begin == e.end; x = x.leafAfter() {
@@ -197,7 +197,7 @@ func (e *element) ignorable(on bool, before, after *element) bool {
 		if e.piece.text == "" {
 			return true
 		}
-		return on && allBlank(e.piece.text) && (before == nil && e.atTop() || before.silent()) && (after == nil && e.atTop() || after.silent())
+		return on && allBlank(e.piece.text) && ((before == nil && e.atTop()) || before.silent()) && ((after == nil && e.atTop()) || after.silent())
 	}
 	return false
 }
@@ -220,7 +220,7 @@ func javaSpace(c rune) bool {
 	case 0xA0, 0x2007, 0x202F, 0x85:
 		return false
 	}
-	return unicode.IsSpace(c) || c >= 0x1C && c <= 0x1F
+	return unicode.IsSpace(c) || (c >= 0x1C && c <= 0x1F)
 }
 
 func javaSpaceOrControl(c rune) bool { return c <= ' ' || javaSpace(c) }
@@ -233,7 +233,7 @@ func (s *stripper) trimLeftOf(e *element) (found bool) {
 	p := e.piece
 	for x := e.leafAfter(); x != nil && x.begin == e.end; x = x.leafAfter() {
 		s.step(e)
-		if x.kind != elTrim || x.right && !x.left {
+		if x.kind != elTrim || (x.right && !x.left) {
 			continue
 		}
 		found = true
@@ -256,7 +256,7 @@ func (s *stripper) trimRightOf(e *element) (found bool) {
 	p := e.piece
 	for x := e.leafBefore(); x != nil && x.end == e.begin; x = x.leafBefore() {
 		s.step(e)
-		if x.kind != elTrim || x.left && !x.right {
+		if x.kind != elTrim || (x.left && !x.right) {
 			continue
 		}
 		found = true

@@ -257,12 +257,12 @@ func (l *exprLexer) number() token {
 }
 
 func nameStart(c rune) bool {
-	return c == '_' || c == '$' || c == '@' || c != utf8.RuneError && unicode.IsLetter(c)
+	return c == '_' || c == '$' || c == '@' || (c != utf8.RuneError && unicode.IsLetter(c))
 }
 
 func (l *exprLexer) name() token {
 	start := l.pos
-	for l.pos < l.limit && (l.text[l.pos] >= 'a' && l.text[l.pos] <= 'z' || l.text[l.pos] == '_') {
+	for l.pos < l.limit && ((l.text[l.pos] >= 'a' && l.text[l.pos] <= 'z') || l.text[l.pos] == '_') {
 		l.pos++
 	}
 	if l.pos < l.limit && l.text[l.pos] < utf8.RuneSelf && l.text[l.pos] != '\\' && !nameStart(rune(l.text[l.pos])) && !unicode.IsDigit(rune(l.text[l.pos])) {

@@ -74,7 +74,7 @@ type Mask struct {
 }
 
 func (m Mask) hides(text string) bool {
-	return text == m.Text || m.Inside && strings.Contains(text, m.Text)
+	return text == m.Text || (m.Inside && strings.Contains(text, m.Text))
 }
 
 // CheckMasked is Check for a value with masks. It accepts what these may make valid.

@@ -120,7 +120,7 @@ func (p *parser) take(prefix string) (found bool) {
 func (p *parser) keyword(word string) bool {
 	p.rest = strings.TrimLeft(p.rest, spaces)
 	n := len(word)
-	if len(p.rest) < n || !strings.EqualFold(p.rest[:n], word) || len(p.rest) > n && !strings.Contains(spaces+"(", p.rest[n:n+1]) {
+	if len(p.rest) < n || !strings.EqualFold(p.rest[:n], word) || (len(p.rest) > n && !strings.Contains(spaces+"(", p.rest[n:n+1])) {
 		return false
 	}
 	p.rest = strings.TrimLeft(p.rest[n:], spaces)
@@ -271,7 +271,7 @@ func (p *parser) word(stops string) (Value, error) {
 	ends := spaces + ")" + stops
 	for ; p.rest != "" && (quote != 0 || strings.IndexByte(ends, p.rest[0]) < 0); p.rest = p.rest[1:] {
 		switch c := p.rest[0]; {
-		case quote == 0 && (c == '"' || c == '\'' && len(text) == 0):
+		case quote == 0 && (c == '"' || (c == '\'' && len(text) == 0)):
 			quote = c
 		case quote == 0:
 			text = append(text, c)

@@ -244,7 +244,7 @@ func (r *rig) portInUse() {
 		data := filepath.Join(r.t.TempDir(), "data")
 		r.expectRefusal([]string{flag, "in use"}, "muster", r.serverArgs(data, flag, addr)...)
 		left, _ := filepath.Glob(filepath.Join(data, "cluster", "*"))
-		if len(left) > 1 || len(left) == 1 && filepath.Base(left[0]) != "lock" {
+		if len(left) > 1 || (len(left) == 1 && filepath.Base(left[0]) != "lock") {
 			r.t.Errorf("%s in use: the new directory contains %v", flag, left)
 		}
 	}

@@ -278,7 +278,7 @@ func TestCommandRunsOnceWhileLeaderAndAgentsAreKilled(t *testing.T) {
 		for _, host := range g.Hosts {
 			total++
 			lines := r.fileOf(filepath.Base(host), "lines")
-			if lines != "line\n" && (lines != "" || g.State == model.RolloutSucceeded) || g.State != model.RolloutSucceeded && !strings.HasPrefix(g.Reason, "interrupted") {
+			if (lines != "line\n" && (lines != "" || g.State == model.RolloutSucceeded)) || (g.State != model.RolloutSucceeded && !strings.HasPrefix(g.Reason, "interrupted")) {
 				t.Errorf("%s is %s (%s), and has %q", host, g.State, g.Reason, lines)
 			}
 		}

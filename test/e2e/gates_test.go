@@ -29,7 +29,7 @@ func TestScheduledRequestRunsOnceWhenTheLeaderIsKilled(t *testing.T) {
 			Name: "hosts.run", Params: r.params("host", "h00"), Body: model.HostCommand{Argv: []string{"sh", "-c", "echo ran >>log"}},
 			Query: map[string][]string{"at": {time.Now().Add(lead).Format(time.RFC3339)}},
 		}, nil)
-		if !errors.As(err, &stored) && (model.CodeOf(err) != model.Invalid && model.CodeOf(err) != model.Unavailable || lead > time.Minute) {
+		if !errors.As(err, &stored) && ((model.CodeOf(err) != model.Invalid && model.CodeOf(err) != model.Unavailable) || lead > time.Minute) {
 			t.Fatalf("the request was not stored: %v", err)
 		}
 	}

@@ -95,7 +95,7 @@ func testKill(t *testing.T, trials int) {
 	for _, v := range victims {
 		r.killedMidChange = 0
 		// On a busy machine, many kills come after the end of the change.
-		for i := 0; i < trials || r.killedMidChange < trials/2 && i < 200; i++ {
+		for i := 0; i < trials || (r.killedMidChange < trials/2 && i < 200); i++ {
 			began := time.Now()
 			n := r.runTrial(v.name, i, v.find)
 			t.Logf("%s, trial %d: %.1f s, %d interrupted", v.name, i, time.Since(began).Seconds(), n)

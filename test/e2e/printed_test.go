@@ -61,7 +61,7 @@ rm /usr/sbin/policy-rc.d`)
 	t.Logf("%-50s %6.2f s", "installed", time.Since(at).Seconds())
 	started := 0
 	for _, b := range r.blocks {
-		if b.Kind != "ini" && b.Kind != "haproxy" || b.File == rabbitConfig {
+		if (b.Kind != "ini" && b.Kind != "haproxy") || b.File == rabbitConfig {
 			continue
 		}
 		do, ok := start[b.File]

@@ -85,7 +85,7 @@ func (r *rig) callAnyNode(op client.Op, out any) error {
 				err = c.Call(ctx, op, out)
 			}
 			code := model.CodeOf(err)
-			if err == nil || maybeDone && out == nil && code == model.Conflict {
+			if err == nil || (maybeDone && out == nil && code == model.Conflict) {
 				return true, nil
 			}
 			maybeDone = maybeDone || code == model.Unknown || client.IsUnreachable(err)

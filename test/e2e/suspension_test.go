@@ -112,7 +112,7 @@ func (r *rig) expectSameUsageAfter(kill func() func()) (restart func()) {
 			after[i].HostHours = min(after[i].HostHours, before[i].HostHours)
 		}
 	}
-	if len(after) < len(before) || len(after) == len(before) && !slices.Equal(after, before) {
+	if len(after) < len(before) || (len(after) == len(before) && !slices.Equal(after, before)) {
 		r.t.Errorf("the usage was %+v, and is %+v", before, after)
 	}
 	return restart

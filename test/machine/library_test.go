@@ -94,7 +94,7 @@ func readTrial(t *testing.T, name string) (c trial) {
 	sets := false
 	for _, s := range c.Steps {
 		drifts = drifts || s.Drift != ""
-		sets = sets || !s.Set.IsZero() && s.Fails == ""
+		sets = sets || (!s.Set.IsZero() && s.Fails == "")
 	}
 	if !drifts || !sets || c.Answers == "" || c.Uninstalled == "" {
 		t.Fatal("a trial needs answers, a step with drift, a step with set, and uninstalled")

@@ -299,7 +299,7 @@ func (s *siteRig) fastestOrder(agent *site.Agent, want time.Duration) time.Durat
 	c, err := s.site.Client(0)
 	s.must(err)
 	var took []time.Duration
-	for len(took) < 5 || len(took) < 50 && slices.Min(took) > want {
+	for len(took) < 5 || (len(took) < 50 && slices.Min(took) > want) {
 		value := rand.Text()
 		asked := time.Now()
 		_, err := c.UpdateHostSetting(s.t.Context(), "acme", "Dev", "hv1", "n", model.Setting{Key: "n", Value: model.ToJSON(value)})

@@ -47,7 +47,7 @@ func (m *fakeMachine) Read(_ context.Context, refresh bool) patch.Updates {
 	doc.Packages = slices.DeleteFunc([]patch.Update{
 		{Name: "curl", Installed: m.installed["curl"], Offered: "8.14.1-2"},
 		{Name: "openssl", Installed: m.installed["openssl"], Offered: "3.5.4-1", Security: true},
-	}, func(u patch.Update) bool { return u.Installed == u.Offered || u.Security && !m.refreshed })
+	}, func(u patch.Update) bool { return u.Installed == u.Offered || (u.Security && !m.refreshed) })
 	return doc
 }
 

@@ -30,7 +30,7 @@ func shell(t *testing.T, script string) string {
 func apply(t *testing.T, c resource.Collection, id, want, text string) {
 	t.Helper()
 	_, err := c.Apply(t.Context(), id, json.RawMessage(want))
-	if (err == nil) != (text == "") || err != nil && !strings.Contains(err.Error(), text) {
+	if (err == nil) != (text == "") || (err != nil && !strings.Contains(err.Error(), text)) {
 		t.Errorf("Apply(%s, %s) = %v, want %q", id, want, err, text)
 	}
 }

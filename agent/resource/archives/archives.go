@@ -149,7 +149,7 @@ func (c *Collection) differs(ctx context.Context, name string, m *member) (how s
 		return "", err
 	case digest != m.Digest || target != m.Target:
 		return "content", nil
-	case m.UID >= 0 && m.UID != int(i.UID) || m.GID >= 0 && m.GID != int(i.GID):
+	case (m.UID >= 0 && m.UID != int(i.UID)) || (m.GID >= 0 && m.GID != int(i.GID)):
 		return "owner", nil
 	case i.Perm != m.Perm:
 		return "mode", nil

@@ -204,7 +204,7 @@ func (ch *change) findOriginal(ctx context.Context, name string, m *member) (err
 	if err == nil && m.Original != nil && m.Original.Type.IsDir() != m.Type.IsDir() {
 		err = fmt.Errorf("%s exists, and only one of it and the member is a directory: move it away, or exclude the member", name)
 	}
-	m.Shared = m.Shared || m.Original != nil && m.Type.IsDir()
+	m.Shared = m.Shared || (m.Original != nil && m.Type.IsDir())
 	return err
 }
 

@@ -135,7 +135,7 @@ func staysInside(link, target string) bool {
 		if part == ".." && descended {
 			return false
 		}
-		descended = descended || part != ".." && part != "."
+		descended = descended || (part != ".." && part != ".")
 	}
 	return target != "" && len(target) <= maxTarget && !path.IsAbs(target) && filepath.IsLocal(path.Join(path.Dir(link), target))
 }

@@ -53,7 +53,7 @@ func (c *Collection) identify(ctx context.Context, a collection.Archive, have *m
 	}
 	defer f.Close()
 	i, err := sys.Stat(f)
-	if err != nil || a.Source == have.Stated.Source && stampOf(i) == have.SourceStamp {
+	if err != nil || (a.Source == have.Stated.Source && stampOf(i) == have.SourceStamp) {
 		return have.Checksum, have.SourceStamp, err
 	}
 	var stable stamp

@@ -89,7 +89,7 @@ func (ch *change) transferDirectories() error {
 			continue
 		}
 		i, err := ch.sys.Lstat(name)
-		if isMissing(err) || errors.Is(err, sys.ErrUnsafePath) || err == nil && (!i.Type.IsDir() || int(i.UID) == m.UID) {
+		if isMissing(err) || errors.Is(err, sys.ErrUnsafePath) || (err == nil && (!i.Type.IsDir() || int(i.UID) == m.UID)) {
 			continue
 		}
 		redirected, linkErr := ch.isRedirected(name)

@@ -57,7 +57,7 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 			return p, err
 		}
 	}
-	if !r.Exists || r.Added && r.Package == "" { // data that stays keeps its protection
+	if !r.Exists || (r.Added && r.Package == "") { // data that stays keeps its protection
 		return p, nil
 	}
 	var was sys.Attr

@@ -210,7 +210,7 @@ func TestConcurrentEditsKeepEachOtherAndTheAttributes(t *testing.T) {
 	content, readErr := os.ReadFile(r.root + "/f")
 	info, err := os.Stat(r.root + "/f")
 	must(t, readErr, err)
-	if _, err := unix.Getxattr(r.root+"/f", "user.a", nil); hasXattrs && err != nil || info.Mode() != 0o640 || strings.Count(string(content), "\n") != 16 {
+	if _, err := unix.Getxattr(r.root+"/f", "user.a", nil); (hasXattrs && err != nil) || info.Mode() != 0o640 || strings.Count(string(content), "\n") != 16 {
 		t.Errorf("mode %v, attribute %v, content %q", info.Mode(), err, content)
 	}
 }

@@ -95,7 +95,7 @@ var dropIn = regexp.MustCompile(`[./](service|socket|timer|path|mount|automount|
 // the list may come from another file, so there a reset needs no assignment after it.
 func inEffect(found []statement, file, value string) []statement {
 	for i, s := range slices.Backward(found) {
-		if s.value == "" && (i < len(found)-1 || value != "" && strings.Contains(file, "/systemd/") && dropIn.MatchString(file)) {
+		if s.value == "" && (i < len(found)-1 || (value != "" && strings.Contains(file, "/systemd/") && dropIn.MatchString(file))) {
 			return found[i+1:]
 		}
 	}

@@ -44,7 +44,7 @@ func (s *statement) continuesWith(lines []string, i int, afterBlank bool) bool {
 	case !afterBlank && endsWithBackslash(previous):
 		return true
 	case !statementStart.MatchString(lines[i]):
-		return deeper || !afterBlank && strings.HasSuffix(previous, `\`)
+		return deeper || (!afterBlank && strings.HasSuffix(previous, `\`))
 	case deeper && !afterBlank && len(s.indexes) > 1 && !strings.HasSuffix(first, `\`):
 		return true
 	case deeper && !afterBlank:
@@ -57,7 +57,7 @@ func (s *statement) continuesWith(lines []string, i int, afterBlank bool) bool {
 func (s *statement) isOpen() bool {
 	for _, pair := range []string{"[]", "{}", "()", `""`, "''"} {
 		if rest, opens := strings.CutPrefix(s.value, pair[:1]); opens {
-			return !strings.Contains(rest, pair[1:]) || strings.HasPrefix(rest, pair) && pair[0] == pair[1] && strings.Count(s.value, pair+pair[:1]) < 2
+			return !strings.Contains(rest, pair[1:]) || (strings.HasPrefix(rest, pair) && pair[0] == pair[1] && strings.Count(s.value, pair+pair[:1]) < 2)
 		}
 	}
 	return false
@@ -99,12 +99,12 @@ func foldName(name string) string { return strings.ReplaceAll(strings.ToLower(na
 // mayBe reports whether some programs read a statement as the key of a section, although it is spelled differently. Outside of sections
 // the case counts, as in http_proxy and HTTP_PROXY.
 func (s *statement) mayBe(section, key string) bool {
-	if s.key == "" || s.section == section && s.key == key || !strings.EqualFold(s.section, section) {
+	if s.key == "" || (s.section == section && s.key == key) || !strings.EqualFold(s.section, section) {
 		return false
 	}
 	name := strings.TrimPrefix(s.key, "export ")
 	if before, after, found := strings.Cut(name, ":"); found && !strings.Contains(key, ":") && (s.value == "" || indentation(after) != "") {
 		name = strings.TrimSpace(before)
 	}
-	return name == key || section != "" && foldName(name) == foldName(key)
+	return name == key || (section != "" && foldName(name) == foldName(key))
 }

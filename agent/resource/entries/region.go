@@ -72,7 +72,7 @@ func findUnintendedBlock(lines []string, a *collection.Line) int {
 		}
 		words := strings.Fields(strings.ToLower(line))
 		condition := words[0] == "match" && !slices.Equal(words, []string{"match", "all"})
-		if a.After == "" && condition && indentation(a.Line) == "" || a.After != "" && !slices.ContainsFunc(lines, regexp.MustCompile(a.After).MatchString) {
+		if (a.After == "" && condition && indentation(a.Line) == "") || (a.After != "" && !slices.ContainsFunc(lines, regexp.MustCompile(a.After).MatchString)) {
 			return i
 		}
 		break

@@ -94,7 +94,7 @@ func (s *set) selects(line string, spareFound bool) bool {
 	sum := s.digest(line)
 	_, stated := s.index[sum]
 	spared := spareFound && s.shared[foundMark+sum]
-	return stated || !s.shared[sum] && (s.mine[sum] || s.replaces(line) && !spared)
+	return stated || (!s.shared[sum] && (s.mine[sum] || (s.replaces(line) && !spared)))
 }
 
 // parts returns what a release restores, which excludes the lines that others claim.

@@ -109,7 +109,7 @@ func parse(id string, raw json.RawMessage) (Want, []byte, error) {
 		return w, nil, err
 	}
 	w.Ensure = ensure
-	if w.Content != nil && w.ContentBase64 != nil || w.Digest != "" && (w.Content != nil || w.ContentBase64 != nil) {
+	if (w.Content != nil && w.ContentBase64 != nil) || (w.Digest != "" && (w.Content != nil || w.ContentBase64 != nil)) {
 		return w, nil, errors.New("the content is stated twice; state one of content, contentBase64 and digest")
 	}
 	if w.Content != nil {
@@ -306,7 +306,7 @@ func (c *Collection) change(ctx context.Context, id string, w wanted, d resource
 	}
 	a := c.inherited(id, w.stated, i)
 	// A user who loses a file may still have it open, or have given it an access control list.
-	if taken := i.UID != 0 && a.UID >= 0 && a.UID != int(i.UID); rewrite || taken && w.content != nil {
+	if taken := i.UID != 0 && a.UID >= 0 && a.UID != int(i.UID); rewrite || (taken && w.content != nil) {
 		return c.sys.WriteFile(id, w.content, a)
 	}
 	w.stated.Perm = &a.Perm
@@ -325,7 +325,7 @@ func (c *Collection) inherited(id string, stated posix.Stated, i sys.Info) sys.A
 	}
 	if i.UID != 0 && a.UID != int(i.UID) {
 		dir, err := c.sys.Lstat(path.Dir(id) + "/.")
-		if err != nil || dir.Perm&0o002 != 0 || dir.UID != 0 && a.UID == 0 { // the user may have put the file there
+		if err != nil || dir.Perm&0o002 != 0 || (dir.UID != 0 && a.UID == 0) { // the user may have put the file there
 			a = stated.Attr(i.Perm & 0o755)
 			if a.UID < 0 {
 				a.UID = os.Geteuid()

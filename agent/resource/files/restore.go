@@ -254,14 +254,14 @@ func (r *restoration) ofPackage(ctx context.Context, f dpkg.File) resource.Plan 
 		}
 	}
 	packaged := func(v version) bool { return f.MD5 != "" && v.MD5 == f.MD5 }
-	upgraded := f.MD5 != "" && r.was.Packaged || !f.Conffile && packaged(r.is)
+	upgraded := (f.MD5 != "" && r.was.Packaged) || (!f.Conffile && packaged(r.is))
 	p := resource.Plan{Effect: resource.Restored, Detail: "the version of package " + f.Package}
 	switch {
 	case packaged(r.was):
 		p.Do = r.toOriginal().Do
 	case r.Exists && !r.Purge && !upgraded:
 		return r.toOriginal()
-	case !packaged(r.is) || r.Exists && r.is.Attr != r.was.Attr:
+	case !packaged(r.is) || (r.Exists && r.is.Attr != r.was.Attr):
 		p.Do = func(ctx context.Context) error { return r.writePackaged(ctx, f) }
 	}
 	if p.Do == nil {

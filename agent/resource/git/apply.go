@@ -87,7 +87,7 @@ func (c *Collection) update(ctx context.Context, ch *change) error {
 		return err
 	}
 	err := ch.move(ctx)
-	if exit := new(resource.ExitError); errors.As(err, &exit) && exit.Code > 128 || ctx.Err() != nil {
+	if exit := new(resource.ExitError); (errors.As(err, &exit) && exit.Code > 128) || ctx.Err() != nil {
 		return err // git was killed
 	}
 	return errors.Join(err, ch.unmark(fetching))

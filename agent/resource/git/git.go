@@ -65,7 +65,7 @@ func (c *Collection) compare(ctx context.Context, id string, want json.RawMessag
 	}
 	c.watched.Set(id, ch.files)
 	if ch.want.Ensure == resource.Absent {
-		if ch.hasRepository() || ch.directory != nil && len(ch.entries) == 0 {
+		if ch.hasRepository() || (ch.directory != nil && len(ch.entries) == 0) {
 			ch.diff.Add("present", false, true)
 		}
 		return ch, nil

@@ -139,7 +139,7 @@ func (co *checkout) readFiles(ctx context.Context, r repository, pinned string) 
 		return err
 	}
 	edits = slices.DeleteFunc(edits, func(name string) bool { return unedited[name] })
-	co.misreported = co.misreported || pinned != "" && len(unedited) > 0
+	co.misreported = co.misreported || (pinned != "" && len(unedited) > 0)
 	if pinned == "" {
 		co.position = at
 	} else if at.Commit != pinned {

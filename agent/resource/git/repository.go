@@ -30,7 +30,7 @@ type repository struct {
 
 func (c *Collection) open(ctx context.Context, dir, owner string) (r repository, err error) {
 	user, known, err := c.sys.LookupUser(ctx, owner)
-	if err == nil && (!known || user.GID < 0 && user.UID != os.Geteuid()) {
+	if err == nil && (!known || (user.GID < 0 && user.UID != os.Geteuid())) {
 		err = fmt.Errorf("user %q does not exist on this machine; create it first or change owner", owner)
 	}
 	r = repository{sys: c.sys, dir: dir, owner: user}

@@ -81,10 +81,10 @@ func (co *checkout) planReturn(ctx context.Context, was original) (resource.Plan
 		return resource.Plan{Effect: resource.Stays, Detail: "there is no commit to return to"}, nil
 	}
 	to := was.Position
-	if !co.marked(writing) && co.URL == to.URL && (co.Applied == to.Applied || co.Commit == to.Commit && co.Branch == to.Branch) {
+	if !co.marked(writing) && co.URL == to.URL && (co.Applied == to.Applied || (co.Commit == to.Commit && co.Branch == to.Branch)) {
 		return resource.Unchanged(), nil
 	}
-	if work := co.localWork(); co.ahead || len(work) > 0 && !co.marked(writing) {
+	if work := co.localWork(); co.ahead || (len(work) > 0 && !co.marked(writing)) {
 		return resource.InUse(fmt.Sprintf("it has local changes: %q", strings.Join(work, ", "))), nil
 	}
 	if to.Branch != "" && to.Branch != co.Branch { // somebody may have worked on it

@@ -35,7 +35,7 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 	switch {
 	case err != nil:
 		return resource.Plan{}, err
-	case r.PutsBack() && !r.Dropped && (!there || g.GID == was.GID && !slices.Equal(g.Members, was.Members)): // it may have come back with a user
+	case r.PutsBack() && !r.Dropped && (!there || (g.GID == was.GID && !slices.Equal(g.Members, was.Members))): // it may have come back with a user
 		return resource.Plan{Effect: resource.Restored, Detail: "it was removed", Do: func(ctx context.Context) error { return c.putBack(ctx, id, was) }}, nil
 	case !there:
 		return resource.Plan{Effect: resource.Missing}, nil

@@ -221,7 +221,7 @@ func (c *Collection) moveAside(ch change) (string, error) {
 	}
 	aside := originalOf(ch.Path)
 	kept, err := c.inspect(aside)
-	if err != nil || kept.exists && !ch.found.Type.IsDir() {
+	if err != nil || (kept.exists && !ch.found.Type.IsDir()) {
 		return "", err
 	}
 	if kept.exists {

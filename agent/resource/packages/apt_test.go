@@ -183,7 +183,7 @@ func failures(t *testing.T, c *packages.Collection, snapshot func(*testing.T) st
 	if snapshot(t) != before {
 		t.Error("something changed")
 	}
-	if _, err := c.Apply(t.Context(), "sulky", nil); err == nil || !strings.Contains(err.Error(), "; sulking;") && !strings.Contains(err.Error(), ": sulking;") {
+	if _, err := c.Apply(t.Context(), "sulky", nil); err == nil || (!strings.Contains(err.Error(), "; sulking;") && !strings.Contains(err.Error(), ": sulking;")) {
 		t.Errorf("Apply = %v", err)
 	} else {
 		t.Log(err)

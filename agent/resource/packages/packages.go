@@ -196,7 +196,7 @@ func (c *Collection) apply(ctx context.Context, m manager, id string, w Want) (r
 
 // needsTransaction reports whether more than the hold differs.
 func needsTransaction(d resource.Diff) bool {
-	return len(d.Expected) > 1 || !d.Empty() && d.Expected["hold"] == nil
+	return len(d.Expected) > 1 || (!d.Empty() && d.Expected["hold"] == nil)
 }
 
 func (m manager) apply(ctx context.Context, id string, w Want) (resource.Diff, error) {

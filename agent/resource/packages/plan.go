@@ -87,7 +87,7 @@ func (e *collateralError) Error() string {
 func (m manager) findAvailable(ctx context.Context, s status, stated string) (transaction, error) {
 	t := transaction{install: s.name, from: s}
 	have, err := m.versions(ctx, s.name)
-	if err != nil || stated == "" && (len(have) > 0 || s.present()) {
+	if err != nil || (stated == "" && (len(have) > 0 || s.present())) {
 		return t, err
 	}
 	if len(have) > 0 {

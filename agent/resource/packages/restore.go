@@ -96,11 +96,11 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 // toOriginal plans to undo what an application has stated for a package that was there: absence, version and hold. Upgrades stay.
 func (c *Collection) toOriginal(ctx context.Context, m manager, id string, r resource.Release) (resource.Plan, error) {
 	var was original
-	if err := r.Decode(&was); err != nil || !was.Replaced && !r.States("hold") {
+	if err := r.Decode(&was); err != nil || (!was.Replaced && !r.States("hold")) {
 		return resource.Unchanged(), err
 	}
 	db, s, err := m.find(ctx, id)
-	if err != nil || !s.present() && !was.Replaced {
+	if err != nil || (!s.present() && !was.Replaced) {
 		return resource.Plan{Effect: resource.Missing}, err
 	}
 	p := resource.Unchanged()

@@ -28,7 +28,7 @@ func (d *rpmDatabase) read(ctx context.Context) ([]status, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	stamp, err := pkgmgr.Stamp(d.sys, pkgmgr.RPMFiles()...)
-	if err != nil || stamp != "" && stamp == d.stamp && time.Now().Before(d.expires) {
+	if err != nil || (stamp != "" && stamp == d.stamp && time.Now().Before(d.expires)) {
 		return d.packages, err
 	}
 	r, err := pkgmgr.Query(ctx, d.sys, "rpm", "-qa", "--qf", `%{NAME} %{ARCH} %|EPOCH?{%{EPOCH}:}|%{VERSION}-%{RELEASE}[ %{PROVIDENAME}]\n`)

@@ -231,7 +231,7 @@ func (s *survey) checkOffered(ctx context.Context, u patch.Upgrade) (err error) 
 			return err
 		}
 	}
-	if !ok || o.version != u.After && (s.order(u.After, o.version) > 0 || !slices.Contains(o.allowed, u.After)) {
+	if !ok || (o.version != u.After && (s.order(u.After, o.version) > 0 || !slices.Contains(o.allowed, u.After))) {
 		return fmt.Errorf("the machine's repositories no longer offer version %s of %s: patch again for a new plan", u.After, u.Name)
 	}
 	return nil

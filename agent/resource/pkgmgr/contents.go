@@ -43,7 +43,7 @@ func (f File) Verify(content io.Reader) error {
 		return err
 	}
 	// apk 3 shortens SHA-256.
-	if f.Digest != "" && strings.HasPrefix(hex.EncodeToString(long.Sum(nil)), f.Digest) || hex.EncodeToString(short.Sum(nil)) == f.Digest {
+	if (f.Digest != "" && strings.HasPrefix(hex.EncodeToString(long.Sum(nil)), f.Digest)) || hex.EncodeToString(short.Sum(nil)) == f.Digest {
 		return nil
 	}
 	return fmt.Errorf("it is not the version of package %s", f.Package)

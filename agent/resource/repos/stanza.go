@@ -115,7 +115,7 @@ func stanzaLine(fields map[string]string) string {
 		if strings.Contains(value, "-----BEGIN") {
 			words = []string{"(a key in the file)"}
 		}
-		usual := name == "types" && value == "deb" || name == "enabled" && value == "yes" || strings.HasPrefix(name, "x-")
+		usual := (name == "types" && value == "deb") || (name == "enabled" && value == "yes") || strings.HasPrefix(name, "x-")
 		if !usual {
 			s.Options = append(s.Options, aptsource.Option{Name: name, Value: strings.Join(words, ",")})
 		}

@@ -55,7 +55,7 @@ func TestFile(t *testing.T) {
 	} {
 		name := file(id)
 		base := strings.TrimSuffix(strings.TrimPrefix(name, "/etc/apt/sources.list.d/"), ".sources")
-		if plain := !strings.HasSuffix(want, "-"); plain && base != want || !plain && (!strings.HasPrefix(base, want) || len(base) != len(want)+8) {
+		if plain := !strings.HasSuffix(want, "-"); (plain && base != want) || (!plain && (!strings.HasPrefix(base, want) || len(base) != len(want)+8)) {
 			t.Errorf("file(%q) = %s, want %s", id, name, want)
 		}
 		if other, ok := seen[name]; ok {

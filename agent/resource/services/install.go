@@ -123,7 +123,7 @@ func (s systemd) disable(ctx context.Context, b *bus, name string, u unit) error
 	}
 	for _, change := range changes {
 		link := strings.TrimPrefix(change.Link, configDir+"/")
-		if change.Type == "unlink" && file != "" && (link == u.id || link == name && !slices.Contains(install["Alias"], name)) {
+		if change.Type == "unlink" && file != "" && (link == u.id || (link == name && !slices.Contains(install["Alias"], name))) {
 			if err := run(ctx, s.sys, "ln", "-sT", "--", file, change.Link); err != nil {
 				return err
 			}

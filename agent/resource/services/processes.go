@@ -101,7 +101,7 @@ func findTransition(id string) (t transition, err error) {
 		status, err := readProc(pid, "status")
 		if strings.Contains(status, "\nUid:\t0\t") {
 			t.runlevel = t.runlevel || found.runlevel
-			t.script = t.script || found.script && !isOrphan(status) // a subshell in the background keeps the script's arguments
+			t.script = t.script || (found.script && !isOrphan(status)) // a subshell in the background keeps the script's arguments
 		}
 		return err
 	})
@@ -119,7 +119,7 @@ func parseTransition(name, cmdline string) (t transition) {
 		if strings.HasPrefix(arg, "/etc/rc") && len(base) > 3 && strings.ContainsAny(base[:1], "SK") {
 			base = base[3:]
 		}
-		t.script = t.script || changes && base == name && (strings.HasPrefix(arg, "/etc/") || arg == "./"+name)
+		t.script = t.script || (changes && base == name && (strings.HasPrefix(arg, "/etc/") || arg == "./"+name))
 		t.runlevel = t.runlevel || slices.Contains([]string{"/etc/init.d/rc", "/etc/rc.d/rc", "/lib/init/rc"}, arg)
 	}
 	return t

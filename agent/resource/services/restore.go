@@ -56,7 +56,7 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 	is := s.switches
 	to := was.switches
 	withPackage := r.Change.Effect(ctx, "packages", r.Package).Gone() || r.Change.Effect(ctx, "packages", was.Package).Gone()
-	ends := r.Purge || r.Added && r.Package == "" && (r.Exists || r.States("running")) || withPackage
+	ends := r.Purge || (r.Added && r.Package == "" && (r.Exists || r.States("running"))) || withPackage
 	switch {
 	case ends && !r.Stop:
 		return resource.Plan{Effect: resource.Stopped, Detail: "it does not start at boot", Do: func(ctx context.Context) error {
@@ -65,7 +65,7 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 	case ends: // Debian remembers that the unit of a removed package was disabled, and would not start it when the package returns
 		to = switches{Enabled: to.Enabled && withPackage && !r.Purge}
 	case !r.States("running"): // it was left alone, but may have failed because of the application's files
-		to = switches{Running: is.Running || to.Running && s.failed, Enabled: is.Enabled}
+		to = switches{Running: is.Running || (to.Running && s.failed), Enabled: is.Enabled}
 	}
 	if r.Stop {
 		return c.planStop(id, is, to, ends), nil

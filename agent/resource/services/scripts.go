@@ -178,7 +178,7 @@ func (p scripts) act(ctx context.Context, id string, a action) error {
 	switch {
 	case err != nil || !s.present:
 		return cmp.Or(err, s.checkUsable())
-	case a.onlyRunning && (s.stopped() || s.state == stateUnknown && !s.atBoot):
+	case a.onlyRunning && (s.stopped() || (s.state == stateUnknown && !s.atBoot)):
 		return nil
 	case s.stopped():
 		return p.start(ctx, s)

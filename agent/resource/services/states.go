@@ -56,7 +56,7 @@ func (u unit) running() (meaning, time.Duration) {
 		return yes, settle
 	case u.active == "failed" && u.job == 0:
 		return no, 0
-	case u.active == "inactive" && (u.triggered || u.oneshot && u.hasRun):
+	case u.active == "inactive" && (u.triggered || (u.oneshot && u.hasRun)):
 		return either, 0
 	case u.active == "inactive" && u.job == 0:
 		return no, 0
@@ -95,8 +95,8 @@ type observation interface {
 func needed(w Want, d resource.Diff) (start, stop, enable, disable bool) {
 	enable = d.Expected["enabled"] == true
 	disable = d.Expected["enabled"] == false
-	start = d.Expected["running"] == true || enable && w.Running != nil && *w.Running
-	stop = d.Expected["running"] == false || disable && w.Running != nil && !*w.Running
+	start = d.Expected["running"] == true || (enable && w.Running != nil && *w.Running)
+	stop = d.Expected["running"] == false || (disable && w.Running != nil && !*w.Running)
 	return start, stop, enable, disable
 }
 

@@ -152,7 +152,7 @@ func (r stateRow) test(t *testing.T, c *services.Collection, attribute string) {
 	})
 	for _, value := range []string{"true", "false"} {
 		d, err := c.Check(t.Context(), r.name, fmt.Appendf(nil, `{%q:%s}`, attribute, value))
-		if err != nil || d.Empty() != strings.Contains(r.fulfils, value) || !d.Empty() && (d.Settle > 0) != r.settles {
+		if err != nil || d.Empty() != strings.Contains(r.fulfils, value) || (!d.Empty() && (d.Settle > 0) != r.settles) {
 			t.Errorf("Check(%s: %s) = %+v, %v", attribute, value, d, err)
 		}
 	}

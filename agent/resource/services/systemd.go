@@ -163,7 +163,7 @@ func (s systemd) done(ctx context.Context, id string, a action, started time.Tim
 	if a.reload || u.oneshot {
 		since = u.changedAt
 	}
-	return (u.isActive() || u.oneshot && u.active == "inactive") && since > uint64(max(started.UnixMicro(), 0)), nil
+	return (u.isActive() || (u.oneshot && u.active == "inactive")) && since > uint64(max(started.UnixMicro(), 0)), nil
 }
 
 // watch subscribes to the signals of the units and to changes of unit files. A lost connection is an error.

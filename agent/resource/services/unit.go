@@ -120,7 +120,7 @@ func (s systemd) inspect(ctx context.Context, b *bus, name string) (unit, error)
 		if err != nil {
 			return u, err
 		}
-		u.triggered = u.triggered || trigger.isActive() && u.load == "loaded"
+		u.triggered = u.triggered || (trigger.isActive() && u.load == "loaded")
 	}
 	if u.oneshot && !u.hasRun {
 		_, err := s.sys.Lstat(path.Join(ranDir, u.id))
@@ -135,7 +135,7 @@ func (s systemd) inspect(ctx context.Context, b *bus, name string) (unit, error)
 // inspectReloaded is inspect after systemd has read its unit files again, if they changed or the unit is unknown.
 func (s systemd) inspectReloaded(ctx context.Context, b *bus, name string) (unit, error) {
 	u, err := s.inspect(ctx, b, name)
-	if err != nil || !u.stale && u.load == "loaded" && !s.hasNewDropIn(u) {
+	if err != nil || (!u.stale && u.load == "loaded" && !s.hasNewDropIn(u)) {
 		return u, err
 	}
 	if err := b.reload(ctx); err != nil {

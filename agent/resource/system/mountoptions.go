@@ -46,7 +46,7 @@ func sameOption(name, stated, found string) bool {
 		words := map[string]string{"0": "off", "1": "noaccess", "2": "invisible", "4": "ptraceable"}
 		return cmp.Or(words[stated], stated) == cmp.Or(words[found], found)
 	}
-	if _, err := strconv.Atoi(stated); err != nil && (name == "uid" || name == "gid") || name == "commit" && stated == "0" {
+	if _, err := strconv.Atoi(stated); (err != nil && (name == "uid" || name == "gid")) || (name == "commit" && stated == "0") {
 		return true
 	}
 	return strings.TrimLeft(stated, "0") == strings.TrimLeft(found, "0")

@@ -112,7 +112,7 @@ func (k mounts) Plan(ctx context.Context, id string, a *collection.Mount) (resou
 		onDemand, err = awaitsAccess(id)
 	}
 	mounted := *cmp.Or(a.Mounted, new(live != nil || !onDemand))
-	if d.Empty() || !mounted && !rewrite {
+	if d.Empty() || (!mounted && !rewrite) {
 		d = stored
 		compare(&d, "mounted", mounted, live != nil)
 	}
@@ -127,7 +127,7 @@ func (k mounts) Plan(ctx context.Context, id string, a *collection.Mount) (resou
 		} else {
 			err = k.unmount(ctx, id)
 		}
-		if err != nil && !errors.Is(err, errKept) || !rewrite {
+		if (err != nil && !errors.Is(err, errKept)) || !rewrite {
 			return err
 		}
 		return cmp.Or(k.Set(ctx, fstabPart(id), entries...), k.reloadSystemd(ctx), err)

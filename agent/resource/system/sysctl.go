@@ -53,10 +53,10 @@ func singleSpaced(text string) string { return strings.Join(strings.Fields(text)
 func sameValue(wanted, observed string) bool {
 	w := strings.Fields(wanted)
 	o := strings.Fields(observed)
-	return slices.Equal(w, o) || len(w) > 0 && len(w) <= len(o) && slices.EqualFunc(w, o[:len(w)], func(a, b string) bool {
+	return slices.Equal(w, o) || (len(w) > 0 && len(w) <= len(o) && slices.EqualFunc(w, o[:len(w)], func(a, b string) bool {
 		number, err := strconv.ParseInt(a, 0, 64)
 		return err == nil && strconv.FormatInt(number, 10) == b
-	})
+	}))
 }
 
 func (k sysctl) Parts(_ context.Context, id string, _ *collection.Sysctl) ([]textfile.Part, error) {

@@ -107,7 +107,7 @@ func ignoreMissing(err error) error {
 // fileName returns a name that sudo, cron and systemd accept. One that had to be changed gets a digest, which keeps it unique.
 func fileName(name string) string {
 	safe := strings.Map(func(r rune) rune {
-		if r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || r == '-' {
+		if (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z') || (r >= '0' && r <= '9') || r == '-' {
 			return r
 		}
 		return '_'

@@ -165,7 +165,7 @@ func (k timers) Revert(ctx context.Context, id, state string, writeFiles func() 
 	if err := writeFiles(); err != nil {
 		return err
 	}
-	if err := k.reloadSystemd(ctx); err != nil || now == "" && state == "" {
+	if err := k.reloadSystemd(ctx); err != nil || (now == "" && state == "") {
 		return err
 	}
 	if state == "" { // a failed run would leave the machine degraded; a pattern, unlike a name, need not match

@@ -56,7 +56,7 @@ func (k timezone) Plan(ctx context.Context, _ string, a *collection.Timezone) (d
 		real, err = resolve(zoneDir + a.Zone)
 		names = append(names, strings.TrimPrefix(real, zoneDir))
 	}
-	active := slices.Contains(names, zoneOf(f)) || known && bytes.Equal(f.Data, rules)
+	active := slices.Contains(names, zoneOf(f)) || (known && bytes.Equal(f.Data, rules))
 	if named != "" && !slices.Contains(names, named) {
 		d.Add("zone", a.Zone, named)
 	}

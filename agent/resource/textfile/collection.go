@@ -246,7 +246,7 @@ func (c *Collection[A]) load(release resource.Release) (r record[A], err error) 
 // Restore implements resource.Restorer.
 func (c *Collection[A]) Restore(ctx context.Context, id string, release resource.Release) (resource.Plan, error) {
 	r, err := c.load(release)
-	if err != nil || release.Copy == "" && c.options.Permanent {
+	if err != nil || (release.Copy == "" && c.options.Permanent) {
 		return resource.Unchanged(), err
 	}
 	parts, err := c.kind.Parts(ctx, id, r.Want)
@@ -320,7 +320,7 @@ func (c *Collection[A]) planPart(p Part, r record[A], saved savedPart, release r
 	case release.Purge && !c.options.Permanent:
 		saved = savedPart{File: File{Exists: p.Select != nil && saved.File.Exists}, Heading: saved.Heading}
 		one.missing.File.Exists = saved.File.Exists || release.Copy == ""
-	case release.Dropped && (p.Revokes || c.options.Access && isAbsent(release.Applied, r.Want)):
+	case release.Dropped && (p.Revokes || (c.options.Access && isAbsent(release.Applied, r.Want))):
 		was := saved
 		saved, err = p.withoutRevoked(one.before, saved)
 		one.revoked = len(saved.Lines) < len(was.Lines) || saved.File.Exists != was.File.Exists
@@ -334,7 +334,7 @@ func (c *Collection[A]) planPart(p Part, r record[A], saved savedPart, release r
 		return one, err
 	}
 	one.saved = saved
-	p.Disposable = p.Disposable || release.Undo && !one.before.Exists
+	p.Disposable = p.Disposable || (release.Undo && !one.before.Exists)
 	one.recreates = p.Disposable
 	one.after, err = p.restore(one.before, saved)
 	return one, err

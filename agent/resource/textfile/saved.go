@@ -52,7 +52,7 @@ func (p Part) save(f File) (savedPart, error) {
 
 // existed reports whether there was anything of the part.
 func (p Part) existed(s savedPart) bool {
-	return !p.Private && (len(s.Lines) > 0 || p.Select == nil && s.File.Exists)
+	return !p.Private && (len(s.Lines) > 0 || (p.Select == nil && s.File.Exists))
 }
 
 // restore returns a file with the part as it was saved. It does not bring back a shared file that somebody has deleted.
@@ -61,7 +61,7 @@ func (p Part) restore(f File, s savedPart) (File, error) {
 		return s.File, nil
 	}
 	d, err := parse(p.Path, f.Data)
-	if err != nil || !f.Exists && !p.Disposable {
+	if err != nil || (!f.Exists && !p.Disposable) {
 		return f, err
 	}
 	var original []string

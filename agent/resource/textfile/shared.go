@@ -163,7 +163,7 @@ func (e *Editor) noteCreated(ctx context.Context, p Part, missing savedPart) err
 	if missing.Heading != "" && !slices.Contains(c.Headings, missing.Heading) {
 		c.Headings = append(c.Headings, missing.Heading)
 	}
-	if err != nil || !c.File && len(c.Headings) == 0 {
+	if err != nil || (!c.File && len(c.Headings) == 0) {
 		return err
 	}
 	lines, err := e.Lines(AllLines(p.Path))

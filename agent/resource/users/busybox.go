@@ -96,10 +96,10 @@ func (b busyBox) primaryGroup(ctx context.Context, id string, p plan) (string, e
 	}
 	numberTaken := false
 	for _, g := range all {
-		if g.GID == p.gid || p.gid < 0 && g.Name == id {
+		if g.GID == p.gid || (p.gid < 0 && g.Name == id) {
 			return g.Name, nil
 		}
-		numberTaken = numberTaken || p.UID != nil && g.GID == *p.UID
+		numberTaken = numberTaken || (p.UID != nil && g.GID == *p.UID)
 	}
 	switch {
 	case p.gid >= 0:

@@ -72,7 +72,7 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 		return resource.Plan{}, err
 	}
 	switch {
-	case r.PutsBack() && !r.Dropped && (!exists || is.UID == was.UID && is.Hash == "!" && was.Hash != "!"): // or it was interrupted
+	case r.PutsBack() && !r.Dropped && (!exists || (is.UID == was.UID && is.Hash == "!" && was.Hash != "!")): // or it was interrupted
 		return resource.Plan{Effect: resource.Restored, Detail: "it was removed", Do: func(ctx context.Context) error { return c.putBack(ctx, id, was) }}, nil
 	case !exists:
 		return resource.Plan{Effect: resource.Missing}, nil

@@ -74,7 +74,7 @@ func (a *applier) apply(ctx context.Context) error {
 // checkUnchanged returns an error if the object has changed since it was compared. It stores the object's tag for the write.
 func (a *applier) checkUnchanged(ctx context.Context) error {
 	was := a.d.server
-	if was == nil || a.trial != nil || a.d.Action == Delete && (was.Type.Name == "hostgroup" || was.Type.Name == "orchestration") {
+	if was == nil || a.trial != nil || (a.d.Action == Delete && (was.Type.Name == "hostgroup" || was.Type.Name == "orchestration")) {
 		return nil // creating fails if the name is taken
 	}
 	now := newObject(was.Type, was.owner, was.name)

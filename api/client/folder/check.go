@@ -199,7 +199,7 @@ func Deletable(all []Difference, prune bool) (out []Difference, kept []string, e
 			}
 			return secret
 		})
-		if d.Extra() && !prune || d.Action == Update && len(d.Fields) == 0 {
+		if (d.Extra() && !prune) || (d.Action == Update && len(d.Fields) == 0) {
 			continue
 		}
 		lost := d.lostObjects()

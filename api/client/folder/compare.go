@@ -59,7 +59,7 @@ func (d *Difference) Title() string {
 
 // Extra reports whether the difference is only that the server has more, so that applying it means deleting.
 func (d *Difference) Extra() bool {
-	return d.Action == Delete || d.Action == Update && !slices.ContainsFunc(d.Fields, func(f Field) bool { return !f.extra })
+	return d.Action == Delete || (d.Action == Update && !slices.ContainsFunc(d.Fields, func(f Field) bool { return !f.extra }))
 }
 
 // Compare compares a folder with a server; server is nil if the organization does not exist. The differences are in the order in
@@ -126,7 +126,7 @@ func (o *Object) sent(field string) bool {
 
 // embeds reports whether a field is a list whose items are compared and sent one by one.
 func (o *Object) embeds(field string) bool {
-	return field == "settings" && o.Type.Settings || (field == "files" || field == "parameters") && o.Type.Files
+	return (field == "settings" && o.Type.Settings) || ((field == "files" || field == "parameters") && o.Type.Files)
 }
 
 // fields returns the differences of one object.
@@ -145,7 +145,7 @@ func fields(local, server *Object) []Field {
 			if !equal(a, b) && (a != nil || !isEmpty(b)) {
 				out = append(out, newField(Field{Name: key}, a, b))
 			}
-		case local.sent(key) && (!matches(a, b) || isSetOnOneSide(key, a, b) || (local.whole || key == "waves") && !matches(b, a)):
+		case local.sent(key) && (!matches(a, b) || isSetOnOneSide(key, a, b) || ((local.whole || key == "waves") && !matches(b, a))):
 			shownA := local.withoutSecrets(key, a)
 			shownB := local.withoutSecrets(key, b)
 			out = append(out, newField(Field{Name: key}, shownA, shownB))
@@ -263,7 +263,7 @@ func isSecret(item *ordered.Object) bool {
 // isUnknownSecret reports whether a setting is a secret without its value.
 func isUnknownSecret(setting *ordered.Object) bool {
 	v, ok := setting.ValueForKey("value")
-	return v == archive.Mask || isSecret(setting) && !ok && isEmpty(setting.Get("generate")) && sameSource(setting, ordered.New())
+	return v == archive.Mask || (isSecret(setting) && !ok && isEmpty(setting.Get("generate")) && sameSource(setting, ordered.New()))
 }
 
 // withoutSecrets returns a value without secrets and without fields that the server sets. A plain setting becomes its value.
@@ -293,7 +293,7 @@ func withoutSecrets(v any) any {
 		for _, key := range v.Keys() {
 			switch item := v.Get(key); {
 			case isServerField(key, item):
-			case !isEmpty(item) && (isCredential(key) || key == "value" && (isSecret(v) || holdsSecret(v) || hiddenPair(v))):
+			case !isEmpty(item) && (isCredential(key) || (key == "value" && (isSecret(v) || holdsSecret(v) || hiddenPair(v)))):
 				out.SetValueForKey(key, archive.Mask)
 			default:
 				out.SetValueForKey(key, withoutSecrets(item))
@@ -346,7 +346,7 @@ func matches(server, local any) bool {
 			was := a.Get(key)
 			is := b.Get(key)
 			switch {
-			case key == "risky" && (was == true && equal(is, ordered.New()) || is == true && equal(was, ordered.New())):
+			case key == "risky" && ((was == true && equal(is, ordered.New())) || (is == true && equal(was, ordered.New()))):
 				return false
 			case isEntry, key == "risky", key == "when", key == "each":
 				return !equal(was, is)
@@ -364,7 +364,7 @@ func matches(server, local any) bool {
 			return slices.EqualFunc(a, b, matches)
 		}
 	}
-	return local == archive.Mask || isEmpty(local) && isEmpty(server) || equal(server, local)
+	return local == archive.Mask || (isEmpty(local) && isEmpty(server)) || equal(server, local)
 }
 
 func isEmpty(v any) bool {

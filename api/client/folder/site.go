@@ -77,7 +77,7 @@ func (r *siteReader) document(name string) (*node, error) {
 // assemble returns muster.yaml with all that is split off into other files.
 func (r *siteReader) assemble() (*node, error) {
 	top, err := r.document(SiteFile)
-	if err != nil || top.kind != "object" && top.kind != "null" {
+	if err != nil || (top.kind != "object" && top.kind != "null") {
 		return top, err
 	}
 	entries, err := r.list(".")
@@ -139,10 +139,10 @@ func (r *siteReader) addFolder(top *node, t model.Type) error {
 			folder = file
 			file = path.Join(file, t.Name+".yaml")
 		}
-		if e.Name()[0] == '.' || !isYAML && strings.HasPrefix(name, "README") {
+		if e.Name()[0] == '.' || (!isYAML && strings.HasPrefix(name, "README")) {
 			continue
 		}
-		if _, err := r.root.Lstat(file); err != nil || !isYAML && !e.IsDir() {
+		if _, err := r.root.Lstat(file); err != nil || (!isYAML && !e.IsDir()) {
 			r.add(&node{file: path.Join(r.dir, t.Path, e.Name()), line: 1}, "each %s is a file NAME.yaml, or a folder with %s.yaml: rename or remove this", t.Title, t.Name)
 			continue
 		}

@@ -57,7 +57,7 @@ func CompareSite(local, server *Tree, created []string) SiteComparison {
 	}
 	for _, d := range Compare(want, &stated) {
 		d.Fields = slices.DeleteFunc(d.Fields, func(f Field) bool {
-			foreign := f.extra && (f.list == "settings" && !own[idIn(items(d.server.Doc, f.list)[f.item])] || f.list != "settings" && !own.has(d.server))
+			foreign := f.extra && ((f.list == "settings" && !own[idIn(items(d.server.Doc, f.list)[f.item])]) || (f.list != "settings" && !own.has(d.server)))
 			generated := foreign && f.list == "settings" && items(d.server.Doc, f.list)[f.item].Get("generated") == true
 			if foreign && !generated && described[d.Path] != nil {
 				c.Warnings = append(c.Warnings, fmt.Sprintf("%s of %s is not in the site, which did not create it, so it stays", f.Name, d.Title()))

@@ -218,7 +218,7 @@ func (r *siteReader) settings(all *node) []any {
 			schema.SetValueForKey("secret", true)
 			doc.SetValueForKey("schema", schema)
 		}
-		if s, err := model.Decode[model.Setting](model.ToJSON(doc)); err != nil || len(doc.Keys()) > 1 && s.Validate() != nil {
+		if s, err := model.Decode[model.Setting](model.ToJSON(doc)); err != nil || (len(doc.Keys()) > 1 && s.Validate() != nil) {
 			r.add(n, "setting %.80q: %v", key, cmp.Or(err, s.Validate()))
 		}
 		r.checkSupplied(n, doc)

@@ -128,7 +128,7 @@ func (t *trial) releases(d *Difference) bool {
 				earlier = above
 			}
 		}
-		if earlier == nil || earlier.local != nil && uses(earlier.local, d.server) {
+		if earlier == nil || (earlier.local != nil && uses(earlier.local, d.server)) {
 			return false
 		}
 	}

@@ -36,7 +36,7 @@ func (o keyOrder) selectRows(rows []row, job views.Job) []row {
 	start := parseKey(job.StartKey)
 	end := parseKey(job.EndKey)
 	rows = slices.DeleteFunc(rows, func(r row) bool {
-		return job.StartKey != "" && direction*o.compare(r.key, start) < 0 || job.EndKey != "" && direction*o.compare(r.key, end) > 0
+		return (job.StartKey != "" && direction*o.compare(r.key, start) < 0) || (job.EndKey != "" && direction*o.compare(r.key, end) > 0)
 	})
 	slices.SortStableFunc(rows, func(a, b row) int { return direction * cmp.Or(o.compare(a.key, b.key), cmp.Compare(a.ID, b.ID)) })
 	return rows

@@ -84,7 +84,7 @@ func (r *Recorder) record(ctx context.Context, rec *recording) {
 
 // complete returns how many bytes of output can be masked without what follows, when the machine has been silent for a time.
 func complete(pending []byte, silent time.Duration) int {
-	if silent >= wordPause || silent >= promptPause && bytes.HasSuffix(pending, []byte(" ")) {
+	if silent >= wordPause || (silent >= promptPause && bytes.HasSuffix(pending, []byte(" "))) {
 		return len(pending)
 	}
 	if n := bytes.LastIndexAny(pending, "\r\n") + 1; n > 0 || len(pending) < maxPending {
@@ -102,7 +102,7 @@ func (r *Recorder) keepOpen(ctx context.Context, rec *recording, output chunks) 
 		view := r.local()
 		i, ok := state.Get[model.InstanceRow](view, rec.instance.HostID)
 		_, working := state.Get[model.MachineWork](view, rec.instance.ID)
-		if !ok || i.ID != rec.instance.ID || i.Handle == "" || i.State == model.InstanceStopped && !working {
+		if !ok || i.ID != rec.instance.ID || i.Handle == "" || (i.State == model.InstanceStopped && !working) {
 			attempt = 0
 			continue
 		}

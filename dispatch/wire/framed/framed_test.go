@@ -150,7 +150,7 @@ func FuzzFrames(f *testing.F) {
 			peer.Close()
 		}()
 		got, err := io.ReadAll(c)
-		if len(got) > len(data) || err == nil && !bytes.ContainsAny(data, "EC") {
+		if len(got) > len(data) || (err == nil && !bytes.ContainsAny(data, "EC")) {
 			t.Errorf("%d bytes from %d, and the error %v", len(got), len(data), err)
 		}
 		<-c.Done()

@@ -285,7 +285,7 @@ func FuzzRedfish(f *testing.F) {
 			return &http.Response{StatusCode: status, Body: io.NopCloser(strings.NewReader(body))}, nil
 		})
 		for _, err := range []error{s.readSystem(t.Context()), s.power(t.Context(), drivers.Off), s.setBoot(t.Context(), Disk, "uefi")} {
-			if err != nil && (len(err.Error()) > 4096 || status >= 300 && strings.Contains(err.Error(), bmctest.Password)) {
+			if err != nil && (len(err.Error()) > 4096 || (status >= 300 && strings.Contains(err.Error(), bmctest.Password))) {
 				t.Errorf("the error is too long, or has the password: %v", err)
 			}
 		}

@@ -118,8 +118,8 @@ func (s *ipmiSession) login(ctx context.Context) error {
 		opened, err = s.client.WithCipherSuiteID(types.CipherSuiteID3).OpenSession(ctx)
 	}
 	status, refused := errors.AsType[*types.RmcpStatusError](err)
-	if refused && status.StatusCode() != types.RmcpStatusCodeNoResToCreateSess ||
-		err == nil && (opened.AuthAlg == 0 || opened.IntegrityAlg == 0 || types.CryptAlg(opened.CryptAlg) != types.CryptAlg_AES_CBC_128) {
+	if (refused && status.StatusCode() != types.RmcpStatusCodeNoResToCreateSess) ||
+		(err == nil && (opened.AuthAlg == 0 || opened.IntegrityAlg == 0 || types.CryptAlg(opened.CryptAlg) != types.CryptAlg_AES_CBC_128)) {
 		return drivers.Invalid(KeyAddress, "the BMC offers no encrypted session: enable its cipher suite 17 or 3")
 	}
 	if err == nil {

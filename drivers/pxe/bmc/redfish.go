@@ -50,7 +50,7 @@ func newRedfish(c drivers.Call, login credentials) (*redfish, error) {
 	if p.path == "/redfish/v1" || p.path == systemsPath {
 		p.path = ""
 	}
-	if err != nil || u.Scheme != "https" || u.Hostname() == "" || u.User != nil || u.RawQuery != "" || p.path != "" && !strings.HasPrefix(p.path, systemsPath+"/") {
+	if err != nil || u.Scheme != "https" || u.Hostname() == "" || u.User != nil || u.RawQuery != "" || (p.path != "" && !strings.HasPrefix(p.path, systemsPath+"/")) {
 		return nil, drivers.Invalid(KeyAddress, "give the BMC as HOST, HOST:PORT or https://HOST%s/ID", systemsPath)
 	}
 	p.tls, err = trust(u.Hostname(), drivers.Text(c.Settings, KeyCertificate))
@@ -211,7 +211,7 @@ func (s *redfishSession) send(ctx context.Context, method, path string, body, re
 		return nil, unreachable(err)
 	case resp.StatusCode/100 != 2:
 		return nil, s.refusal(fmt.Sprintf("%s %.100s", method, target.EscapedPath()), resp.StatusCode, data)
-	case len(data) > maxResponse || result != nil && json.Unmarshal(data, result) != nil:
+	case len(data) > maxResponse || (result != nil && json.Unmarshal(data, result) != nil):
 		return nil, drivers.Invalid(KeyAddress, "the response is not from a Redfish service")
 	}
 	return resp.Header, nil

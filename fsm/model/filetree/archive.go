@@ -105,7 +105,7 @@ func (b *builder) addZip(archive []byte) error {
 		const unix, macOS = 3, 19
 		name := f.Name
 		mode := f.Mode()
-		if system := f.CreatorVersion >> 8; system != unix && system != macOS || mode.Perm() == 0 { // it has no modes
+		if system := f.CreatorVersion >> 8; (system != unix && system != macOS) || mode.Perm() == 0 { // it has no modes
 			name = strings.ReplaceAll(name, `\`, "/")
 			mode = mode.Type() | 0o644
 			if mode.IsDir() || strings.HasSuffix(name, "/") {

@@ -91,7 +91,7 @@ func (b *builder) put(e model.TreeEntry) error {
 		return errTooMany()
 	}
 	dir := path.Dir(e.Path)
-	if above, ok := b.entries[dir]; dir == "." || ok && above.IsDir() {
+	if above, ok := b.entries[dir]; dir == "." || (ok && above.IsDir()) {
 		return nil
 	}
 	return b.put(model.TreeEntry{Path: dir, Mode: 0o755})

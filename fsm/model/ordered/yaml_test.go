@@ -19,7 +19,7 @@ func TestSecondDocumentIsRefused(t *testing.T) {
 		"name: a\n---\n}":                  "line 2",
 	} {
 		_, err := DecodeYAML([]byte(text))
-		if want == "" && err != nil || want != "" && (err == nil || !strings.Contains(err.Error(), want)) {
+		if (want == "" && err != nil) || (want != "" && (err == nil || !strings.Contains(err.Error(), want))) {
 			t.Errorf("%q: %v, want %q", text, err, want)
 		}
 	}

@@ -192,7 +192,7 @@ func LastUseDue(r state.Reader, id string) bool {
 func NoteUse(tx *state.Tx, id, address string) error {
 	_, key := state.Get[model.ApplicationKeyRow](tx, id)
 	_, session := state.Get[model.SessionRow](tx, id)
-	if !key && !session || !LastUseDue(tx, id) {
+	if (!key && !session) || !LastUseDue(tx, id) {
 		return nil
 	}
 	return state.Put(tx, &model.LastUseRow{ID: id, Time: tx.Now(), Address: address})

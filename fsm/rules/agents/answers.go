@@ -64,7 +64,7 @@ func OriginOf(r state.Reader, res *model.HostResource) model.Origin {
 
 // isAbout reports whether a compliance error is that of a resource of the same host.
 func isAbout(c *model.ComplianceRow, res *model.HostResource) bool {
-	return c.Resource == res.Resource || c.Resource == "" && c.AppID == res.AppID && c.Type == res.Type && c.Name == res.Name
+	return c.Resource == res.Resource || (c.Resource == "" && c.AppID == res.AppID && c.Type == res.Type && c.Name == res.Name)
 }
 
 // DriftOf returns the compliance error of a resource, or nil.

@@ -33,7 +33,7 @@ func PutChange(tx *state.Tx, c *model.Change) error {
 		c.Ended = tx.Now()
 	}
 	old, had := state.Get[model.Change](tx, c.ID)
-	if err := state.Put(tx, c); err != nil || !had || !c.Done || old.Done && old.Outcomes == c.Outcomes {
+	if err := state.Put(tx, c); err != nil || !had || !c.Done || (old.Done && old.Outcomes == c.Outcomes) {
 		return err
 	}
 	if err := recordInRollout(tx, c); err != nil {

@@ -179,7 +179,7 @@ func RememberSecrets(ctx context.Context, db Updater, view *state.View, ring *se
 // recorded one. It does nothing for an agent that was deleted.
 func RecordKeys(tx *state.Tx, agentID string, trusted model.OrgPublicKeys, sealingKey []byte, serial uint64) error {
 	a, ok := state.Edit[model.Agent](tx, agentID)
-	if !ok || a.OrgKeys.Equal(trusted) && serial <= a.SealingSerial {
+	if !ok || (a.OrgKeys.Equal(trusted) && serial <= a.SealingSerial) {
 		return nil
 	}
 	if err := OvertakeKeys(tx, a.OrgID, trusted); err != nil {
@@ -252,7 +252,7 @@ func AgentsWithOldCA(r state.Reader, ca model.BusCA) (n int) {
 // AgentsWithOldKeys counts the agents of an organization that have not confirmed its current keys, or not replaced their own on request.
 func AgentsWithOldKeys(r state.Reader, orgID string) (n int) {
 	row, ok := state.Get[model.OrgKey](r, orgID)
-	if !ok || row.Public.Generation == 0 && row.AgentRound == 0 {
+	if !ok || (row.Public.Generation == 0 && row.AgentRound == 0) {
 		return 0
 	}
 	for _, a := range state.List[model.Agent](r, model.AgentsOf(orgID)) {

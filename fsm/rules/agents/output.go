@@ -100,7 +100,7 @@ func maskCheckError(r *state.Tx, hostID string, observed json.RawMessage) json.R
 func hideOutput(tx *state.Tx, row *model.ComplianceRow) {
 	var found checkError
 	failed := row.Type != model.TypeFiles && row.Type != model.TypeDirectories && json.Unmarshal(row.Observed, &found) == nil && found.Error != ""
-	if !failed && row.Correction.Error == "" || len(plan.HostSecrets(tx.Untracked(), row.HostID)) == 0 {
+	if (!failed && row.Correction.Error == "") || len(plan.HostSecrets(tx.Untracked(), row.HostID)) == 0 {
 		return
 	}
 	if failed {

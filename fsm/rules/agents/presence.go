@@ -23,7 +23,7 @@ type Transition struct {
 
 // IsNew reports whether the transition differs from the stored presence.
 func (t Transition) IsNew(p *model.Presence) bool {
-	if p.Up != t.Up || t.Copied && !p.Copied || t.Single && p.Copied {
+	if p.Up != t.Up || (t.Copied && !p.Copied) || (t.Single && p.Copied) {
 		return true
 	}
 	// Two copies may have different versions.
@@ -70,7 +70,7 @@ func RecordPresence(tx *state.Tx, ts []Transition) error {
 				return err
 			}
 		}
-		if t.Copied && !p.Copied || t.Single && p.Copied {
+		if (t.Copied && !p.Copied) || (t.Single && p.Copied) {
 			text := copiedText
 			p.Copied = t.Copied
 			if !p.Copied {

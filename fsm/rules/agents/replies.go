@@ -76,7 +76,7 @@ const ExpiredPrefix = "expired: "
 
 // awaitsResult reports whether the agent's result of a task would be recorded.
 func awaitsResult(t *model.Task) bool {
-	return t.Status == model.TaskPending || t.Status == model.TaskError && strings.HasPrefix(t.Error, ExpiredPrefix)
+	return t.Status == model.TaskPending || (t.Status == model.TaskError && strings.HasPrefix(t.Error, ExpiredPrefix))
 }
 
 // ResultRecorded reports whether RecordResult has recorded the final result of an order, so that a repetition needs no commit.
@@ -146,7 +146,7 @@ func deleteUnwatched(tx *state.Tx, hostID string, tasks []*model.Task) {
 	}
 	DeleteAnswers(tx, hostID, func(res *model.HostResource) bool { return ids[res.Resource] && !isAnswered(tx, res) })
 	for _, c := range state.List[model.ComplianceRow](tx, model.ComplianceOf(hostID)) {
-		if ids[c.Resource] || c.Resource == "" && origins[model.Origin{Application: c.Application, Type: c.Type, Name: c.Name}] {
+		if ids[c.Resource] || (c.Resource == "" && origins[model.Origin{Application: c.Application, Type: c.Type, Name: c.Name}]) {
 			state.Delete[model.ComplianceRow](tx, c.Key())
 		}
 	}

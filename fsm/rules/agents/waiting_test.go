@@ -17,7 +17,7 @@ import (
 func waits(w *rulestest.World, c *model.Change, want string) {
 	w.T.Helper()
 	got, err := orchestrate.GetChange(w.DB.Local(), w.Org, c.HostID, c.OrderNum, plan.SeeAll)
-	if err != nil || !strings.Contains(got.Waiting, want) || want == "" && got.Waiting != "" {
+	if err != nil || !strings.Contains(got.Waiting, want) || (want == "" && got.Waiting != "") {
 		w.T.Errorf("change %d waits for %q %v, want %q", c.OrderNum, got.Waiting, err, want)
 	}
 }

@@ -131,7 +131,7 @@ func Hostgroup(r state.Reader, g *model.HostgroupRow, show lookup.Show, may func
 	}
 	for i, id := range g.Hosts {
 		h, ok := state.Get[model.HostRow](r, id)
-		if !ok || may != nil && !may(h) || hostDeleting(r, h) {
+		if !ok || (may != nil && !may(h)) || hostDeleting(r, h) {
 			continue
 		}
 		org, env, host := placeOf(r, id)

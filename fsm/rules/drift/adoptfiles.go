@@ -120,7 +120,7 @@ func (p *Proposal) carry(t unrender.Template, found string) (string, error) {
 func (p *Proposal) treeOf(res model.Resource) *model.Tree {
 	ref := res.Ref()
 	name, inside := model.TreeOf(ref.Name)
-	if ref.Type == model.TypeDirectories || ref.Type == model.TypeFiles && inside {
+	if ref.Type == model.TypeDirectories || (ref.Type == model.TypeFiles && inside) {
 		return p.app.Document.Tree(name)
 	}
 	return nil
@@ -148,7 +148,7 @@ func (p *Proposal) editTree(t *model.Tree, res model.Resource) (err error) {
 	entry := &p.tree.Entries[i]
 	mode := ""
 	fields := map[string]any{"content": nil}
-	if entry.IsDir() && t.DirectoryMode == "" || !entry.IsDir() && t.Mode == "" {
+	if (entry.IsDir() && t.DirectoryMode == "") || (!entry.IsDir() && t.Mode == "") {
 		fields["mode"] = &mode
 	}
 	if err := p.copyValues(fields); err != nil {

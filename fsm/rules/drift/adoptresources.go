@@ -162,7 +162,7 @@ func (p *Proposal) editEntry(e *model.Entry) error {
 	_, attributes := e.Apply()
 	was := *e
 	d, builtIn := collection.Get(e.Collection)
-	statable := func(name string) bool { return attributes[name] != nil || builtIn && hasAttribute(d, name) }
+	statable := func(name string) bool { return attributes[name] != nil || (builtIn && hasAttribute(d, name)) }
 	if p.isMissing() {
 		if !statable("ensure") {
 			p.remove(e)
@@ -182,7 +182,7 @@ func (p *Proposal) editEntry(e *model.Entry) error {
 		switch {
 		case builtIn && name == "edits":
 			return errors.New("its files were edited on the machine: bring the edits into its source, reapply or waive")
-		case d.IsSecret(name) || !statable(name) || builtIn && isInstruction(name) || string(p.observed[name]) == "null":
+		case d.IsSecret(name) || !statable(name) || (builtIn && isInstruction(name)) || string(p.observed[name]) == "null":
 			return errNotStatable(name)
 		case (name == "url" || name == "source") && slices.ContainsFunc(slices.Collect(maps.Keys(attributes)), d.IsSecret):
 			return fmt.Errorf("all hosts would send their credentials to the %s that this machine names: edit the application", name)

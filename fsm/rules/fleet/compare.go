@@ -39,7 +39,7 @@ func (q *query) compareKey(key string, operator selector.Operator, values ...sel
 			}
 		}
 		switch {
-		case v.Pattern || operator != selector.Equal || f.compare != nil || f.key == keyAddress && strings.Contains(v.Text, "/"):
+		case v.Pattern || operator != selector.Equal || f.compare != nil || (f.key == keyAddress && strings.Contains(v.Text, "/")):
 			others = append(others, v)
 		case f.exact:
 			exact[v.Text] = true
@@ -55,7 +55,7 @@ func (q *query) compareKey(key string, operator selector.Operator, values ...sel
 	}
 	tests, err := compileEach(q, others, func(v selector.Value) (test, error) { return q.test(f, operator, v) })
 	return q.anyValue(f, func(h *Host, value string) bool {
-		return exact[value] || len(folded) > 0 && folded[strings.ToLower(value)] || slices.ContainsFunc(tests, func(t test) bool { return t(h, value) })
+		return exact[value] || (len(folded) > 0 && folded[strings.ToLower(value)]) || slices.ContainsFunc(tests, func(t test) bool { return t(h, value) })
 	}), err
 }
 

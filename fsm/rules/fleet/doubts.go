@@ -79,8 +79,8 @@ func (q *query) checkedTerm(t selector.Term) (predicate, error) {
 	}
 	family, name, dotted := strings.Cut(t.Key, ".")
 	family = canonicalKey(family)
-	q.excludesLabel = q.excludesLabel || q.excluding && family == keyLabel
-	if !q.excluding && (!q.typed() || !q.alternative && len(t.Values) == 1) || family == keyDocument && !dotted {
+	q.excludesLabel = q.excludesLabel || (q.excluding && family == keyLabel)
+	if (!q.excluding && (!q.typed() || (!q.alternative && len(t.Values) == 1))) || (family == keyDocument && !dotted) {
 		return matches, nil
 	}
 	for _, value := range q.unmatched(t, family, matches) {
@@ -149,7 +149,7 @@ func (q *query) unmatched(t selector.Term, family string, whole predicate) (text
 		case len(t.Values) == 1:
 			found = slices.ContainsFunc(q.hosts, whole)
 		case known != nil && !v.Pattern:
-			found = known[v.Text] || family == keyID && known[strings.ToUpper(v.Text)]
+			found = known[v.Text] || (family == keyID && known[strings.ToUpper(v.Text)])
 		case i < maxChecked:
 			matches, err := q.term(selector.Term{Key: t.Key, Operator: t.Operator, Values: []selector.Value{v}})
 			found = err != nil || slices.ContainsFunc(q.hosts, matches)

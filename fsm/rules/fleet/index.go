@@ -146,7 +146,7 @@ func haltsIn(view *state.View) func(key string) model.RolloutState {
 
 // outdated reports whether the rows of a host must be read again.
 func (h *Host) outdated(changed *state.Difference, halt func(string) model.RolloutState) bool {
-	return changed.Affects(h.dependencies) || h.rollout != "" && h.halt != halt(h.rollout)
+	return changed.Affects(h.dependencies) || (h.rollout != "" && h.halt != halt(h.rollout))
 }
 
 // outdated reports whether a refresh could change the snapshot.

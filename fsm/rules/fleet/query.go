@@ -184,7 +184,7 @@ func (q *query) word(v selector.Value) (predicate, error) {
 	id := strings.ToUpper(v.Text)
 	contains := func(text string) bool { return q.spend(len(text)) && strings.Contains(strings.ToLower(text), word) }
 	return func(h *Host) bool {
-		return contains(h.Summary.Name) || slices.ContainsFunc(h.addresses, contains) || len(id) >= shortestIDHit && strings.Contains(h.Summary.UUID, id)
+		return contains(h.Summary.Name) || slices.ContainsFunc(h.addresses, contains) || (len(id) >= shortestIDHit && strings.Contains(h.Summary.UUID, id))
 	}, nil
 }
 
@@ -252,7 +252,7 @@ func nearest(word string, known []string) string {
 	}
 	word = strings.ToLower(word)
 	for _, k := range known {
-		if lower := strings.ToLower(k); strings.HasPrefix(lower, word) || len(lower) > 2 && strings.HasPrefix(word, lower) {
+		if lower := strings.ToLower(k); strings.HasPrefix(lower, word) || (len(lower) > 2 && strings.HasPrefix(word, lower)) {
 			return k
 		}
 	}

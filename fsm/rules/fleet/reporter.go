@@ -220,7 +220,7 @@ func (r *Reporter) findPending(view *state.View) {
 	changed := view.DifferenceFrom(r.sweptAt)
 	halt := haltsIn(view)
 	for orgID, p := range r.orgs {
-		if r.active[orgID] != nil || sampleDue && !p.sampled || view.Position() != r.sweptAt && p.last.outdated(changed, halt) {
+		if r.active[orgID] != nil || (sampleDue && !p.sampled) || (view.Position() != r.sweptAt && p.last.outdated(changed, halt)) {
 			r.markPending(orgID, sampleDue)
 		}
 	}

@@ -62,7 +62,7 @@ func NewRoleMatcher(r state.Reader, orgID string) *RoleMatcher {
 			}
 			if !isTrusted(key) {
 				role.Untrusted = key
-				m.machine = m.machine || key != keyName && key != keyID
+				m.machine = m.machine || (key != keyName && key != keyID)
 			}
 		}
 		m.Roles = append(m.Roles, role)

@@ -94,7 +94,7 @@ func (s *Selection) add(h *Host, conditions []condition) bool {
 		if c.matches(h) {
 			continue
 		}
-		if c.facet == "" || missed != "" && missed != c.facet {
+		if c.facet == "" || (missed != "" && missed != c.facet) {
 			return false
 		}
 		missed = c.facet

@@ -154,7 +154,7 @@ func (r *resolver) value(row *model.SettingRow, app model.TemplatedRow) json.Raw
 
 func (r *resolver) visible(row *model.SettingRow) bool {
 	own := row.Owner.Level == model.LevelHost || row.Owner.Level == model.LevelContext
-	if r.secret(string(row.Schema)) || !own && !r.q.access.Settings(row.Owner, false) {
+	if r.secret(string(row.Schema)) || (!own && !r.q.access.Settings(row.Owner, false)) {
 		r.warnHidden()
 		return false
 	}

@@ -63,7 +63,7 @@ func Settings(r state.Reader, o model.Owner, show Show) []model.Setting {
 	}
 	schemas := ParameterSchemas(r, o)
 	for _, row := range rows {
-		if row.Owner.OrgID != o.OrgID || show.Key != "" && show.Key != row.Name {
+		if row.Owner.OrgID != o.OrgID || (show.Key != "" && show.Key != row.Name) {
 			continue
 		}
 		if s, ok := ShowSetting(row, schemas[row.Name], show); ok {
@@ -80,7 +80,7 @@ func ShowSetting(row *model.SettingRow, declared Declared, show Show) (model.Set
 		s.Schema = declared.Schema
 	}
 	secrecy := declared.Secrecy.Or(model.ParseSecrecy(s.Schema))
-	if show.SecretOnly && secrecy == nil || show.NoSecret && secrecy.Whole() {
+	if (show.SecretOnly && secrecy == nil) || (show.NoSecret && secrecy.Whole()) {
 		return s, false
 	}
 	if secrecy != nil && len(s.Value) > 0 {
@@ -101,7 +101,7 @@ type Declared struct {
 
 func (d *Declared) add(p *model.Parameter, first bool) {
 	secrecy := model.ParseSecrecy(p.SettingSchema())
-	if first || secrecy.Whole() && !d.Secrecy.Whole() {
+	if first || (secrecy.Whole() && !d.Secrecy.Whole()) {
 		d.Schema = p.SettingSchema()
 	}
 	d.Secrecy = d.Secrecy.Or(secrecy)

@@ -66,14 +66,14 @@ func (d *differ) fieldsOf(path string, b, a map[string]json.RawMessage) {
 	for _, key := range keysOf(b, a) {
 		before := b[key]
 		after := a[key]
-		if path == "" && isServerField(key) || bytes.Equal(before, after) {
+		if (path == "" && isServerField(key)) || bytes.Equal(before, after) {
 			continue
 		}
 		name := key
 		if path != "" {
 			name = path + "." + key
 		}
-		d.diff(name, before, after, slices.Contains(d.masked, name) || hidden && isSecretPart(key) || isSecretName(key, before, after))
+		d.diff(name, before, after, slices.Contains(d.masked, name) || (hidden && isSecretPart(key)) || isSecretName(key, before, after))
 	}
 }
 
@@ -225,10 +225,10 @@ func maskedDeep(v any) any {
 	switch v := v.(type) {
 	case map[string]any:
 		name, _ := v["name"].(string)
-		hidden := v["secret"] == true || v["secret"] == false && model.CredentialName(name) || v["password"] == true || v["schema"] != nil && model.ParseSecrecy(model.ToJSON(v["schema"])) != nil
+		hidden := v["secret"] == true || (v["secret"] == false && model.CredentialName(name)) || v["password"] == true || (v["schema"] != nil && model.ParseSecrecy(model.ToJSON(v["schema"])) != nil)
 		for key, e := range v {
 			_, flag := e.(bool)
-			if e != nil && e != "" && (hidden && isSecretPart(key) || !flag && isSecretName(key, quoted(e))) {
+			if e != nil && e != "" && ((hidden && isSecretPart(key)) || (!flag && isSecretName(key, quoted(e)))) {
 				v[key] = lookup.MaskText
 				continue
 			}

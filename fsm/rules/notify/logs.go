@@ -37,7 +37,7 @@ func (k LogLimits) RetentionOf(r state.Reader) func(log string) state.LogRetenti
 		if hookID != "" {
 			_, ok := state.Get[model.WebhookRow](r, hookID)
 			_, channel := state.Get[model.NotificationRow](r, hookID)
-			deleted = deleted || !ok && !channel
+			deleted = deleted || (!ok && !channel)
 		}
 		switch kind {
 		case "audit":

@@ -167,7 +167,7 @@ func FixDrift(tx *state.Tx, h *model.HostRow, id string) (*model.Change, error) 
 	var drifted []model.Origin
 	for _, c := range state.List[model.ComplianceRow](tx, model.ComplianceOf(h.ID)) {
 		o := model.Origin{Application: cmp.Or(lookup.ApplicationName(tx, c.AppID), c.Application), Type: c.Type, Name: c.Name}
-		if id != "" && id != o.ID() || agents.HasWaiver(tx, c) {
+		if (id != "" && id != o.ID()) || agents.HasWaiver(tx, c) {
 			continue
 		}
 		if err := agents.RecordAnswer(tx, c, model.AnswerReapply); err != nil {

@@ -265,7 +265,7 @@ func (u *ChangeCleaner) deletable(r state.Reader, hostID string, before time.Tim
 			failed = unresolvedChanges(r, hostID)
 			left = len(state.Keys[model.Change](r, model.ChangesOf(hostID))) - len(state.Keys[model.Change](r, model.OpenChangesOf(hostID)))
 		}
-		if left <= alwaysKept || left <= u.kept.Max && !c.Created.Before(before) {
+		if left <= alwaysKept || (left <= u.kept.Max && !c.Created.Before(before)) {
 			break
 		}
 		left--

@@ -111,7 +111,7 @@ func Changes(r state.Reader, orgID, hostID string, f ChangeFilter, see plan.See)
 	first := agents.FirstOpen(r, hostID)
 	tasks := 0
 	for c := range changes {
-		if c.OrderNum < f.From || f.Last > 0 && len(out) == f.Last {
+		if c.OrderNum < f.From || (f.Last > 0 && len(out) == f.Last) {
 			break
 		}
 		view := changeView

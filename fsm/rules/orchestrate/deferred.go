@@ -31,7 +31,7 @@ func deferPlan(tx *state.Tx, p model.DeferredPlan) error {
 	p.Sequence, p.Created, p.Actor, p.Hosts = counter.Last, tx.Now(), tx.Actor(), affectedHosts(tx, &p)
 	// As a list, the undo keeps the contents that the previous row of an application needs.
 	p.Undo = undo
-	if len(undo) > maxUndo || undo != nil && len(state.Changed[model.ApplicationRow](tx)) > 0 {
+	if len(undo) > maxUndo || (undo != nil && len(state.Changed[model.ApplicationRow](tx)) > 0) {
 		digest, err := state.PutList(tx, p.OrgID, undo)
 		if err != nil {
 			return err

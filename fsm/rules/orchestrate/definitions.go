@@ -238,9 +238,9 @@ func restoreWebhook(was, is *model.Webhook, p patchRequest) error {
 			return err
 		}
 		unsent := !model.Sends(p.body, field) && slices.ContainsFunc(pairs[0], func(w model.Pair) bool { return w.Hidden() && w.Value != "" })
-		secrets = secrets || !p.seesSecrets && (masked || unsent)
+		secrets = secrets || (!p.seesSecrets && (masked || unsent))
 	}
-	if signs || secrets && !sameRequest {
+	if signs || (secrets && !sameRequest) {
 		return model.Errorf(model.Forbidden, "webhook %q: another request would use secrets that you may not see: send new or empty ones, or ask somebody who may see them", was.Name)
 	}
 	return nil

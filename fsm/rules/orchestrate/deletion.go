@@ -139,7 +139,7 @@ func (d *deletion) rows(table, rng string) {
 		return
 	}
 	for _, key := range state.FirstKeys(d.tx, table, rng, d.left+1) {
-		if d.stopped() || history && d.past > maxPastRows {
+		if d.stopped() || (history && d.past > maxPastRows) {
 			return
 		}
 		d.row(table, key)

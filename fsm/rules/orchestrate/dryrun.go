@@ -225,7 +225,7 @@ func newMachines(tx *state.Tx) map[string]*model.InstanceRow {
 		if e.New == nil || !e.New.Provisioning {
 			continue
 		}
-		if e.Old == nil || e.Old.State == model.InstanceError && e.New.State != model.InstanceError {
+		if e.Old == nil || (e.Old.State == model.InstanceError && e.New.State != model.InstanceError) {
 			out[e.New.HostID] = e.New
 		}
 	}

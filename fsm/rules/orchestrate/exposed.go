@@ -147,7 +147,7 @@ func sameJSON(a, b json.RawMessage) bool {
 // AddedLinks returns the link settings that a transaction creates or redirects.
 func AddedLinks(tx *state.Tx) []state.RowChange[model.SettingRow] {
 	return slices.DeleteFunc(state.Changed[model.SettingRow](tx), func(e state.RowChange[model.SettingRow]) bool {
-		return e.New == nil || e.New.Kind() != model.SettingLink || e.Old != nil && e.Old.Link == e.New.Link && e.Old.Kind() == model.SettingLink
+		return e.New == nil || e.New.Kind() != model.SettingLink || (e.Old != nil && e.Old.Link == e.New.Link && e.Old.Kind() == model.SettingLink)
 	})
 }
 

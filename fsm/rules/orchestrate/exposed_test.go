@@ -40,7 +40,7 @@ func TestExposedSetting(t *testing.T) {
 		if model.CodeOf(err) != model.Conflict {
 			t.Errorf("%s: %v", what, err)
 		}
-		if c.want == "" && opened != "" || !strings.HasSuffix(opened, c.want) {
+		if (c.want == "" && opened != "") || !strings.HasSuffix(opened, c.want) {
 			t.Errorf("%s would show %q, want %q", what, opened, c.want)
 		}
 	}

@@ -61,7 +61,7 @@ func ConcernedHosts(tx *state.Tx, plans []*model.DeferredPlan, envs map[string]m
 func MarkPaced(tx *state.Tx, ro *model.RolloutRow, hostIDs []string, plans []*model.DeferredPlan) error {
 	envs := map[string]model.Gates{}
 	for id, g := range GatesOf(tx, ro.OrgID) {
-		if g.MaxHosts != "" || g.Paces() && !ro.Clearance.AnyTime {
+		if g.MaxHosts != "" || (g.Paces() && !ro.Clearance.AnyTime) {
 			envs[id] = g
 		}
 	}

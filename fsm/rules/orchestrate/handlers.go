@@ -68,7 +68,7 @@ func withChanges(tx *state.Tx, p model.DeferredPlan, write func() error) error {
 func planChanges(tx *state.Tx, before state.Reader, p model.DeferredPlan, planned ...string) error {
 	scope := plan.NewScope(before, tx, &p)
 	p.Readers = scope.Readers()
-	if n := scope.Size(); n > maxDirect || len(p.Unused) > 0 || n > len(planned) && *deferring(tx) && runningRolePlan(tx).plan == nil {
+	if n := scope.Size(); n > maxDirect || len(p.Unused) > 0 || (n > len(planned) && *deferring(tx) && runningRolePlan(tx).plan == nil) {
 		return deferPlan(tx, p)
 	}
 	contexts := slices.DeleteFunc(scope.Contexts(), func(ctx *model.ContextRow) bool { return slices.Contains(planned, ctx.ID) })

@@ -40,7 +40,7 @@ func groupedHosts(r state.Reader, orgID string, docs []model.GroupedHost, may fu
 			return nil, unknown
 		}
 		h, err := lookup.HostByName(r, orgID, env.ID, d.Host)
-		if err != nil || may != nil && !may(h) {
+		if err != nil || (may != nil && !may(h)) {
 			return nil, unknown
 		}
 		if slices.Contains(out, h.ID) {

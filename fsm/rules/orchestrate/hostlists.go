@@ -164,7 +164,7 @@ type settledLists struct {
 // isSettled reports whether the lists are known to be right in a view.
 func (s *listerState) isSettled(view *state.View) bool {
 	settled := s.settled.Load()
-	if settled == nil || settled.at != view.Position() && view.DifferenceFrom(settled.at).Affects(settled.dependsOn) {
+	if settled == nil || (settled.at != view.Position() && view.DifferenceFrom(settled.at).Affects(settled.dependsOn)) {
 		return false
 	}
 	settled.at = view.Position()

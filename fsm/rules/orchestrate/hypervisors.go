@@ -28,12 +28,12 @@ func GrantHypervisors(tx *state.Tx, manages Manages) error {
 	for _, e := range state.Changed[model.SettingRow](tx) {
 		if row := cmp.Or(e.New, e.Old); row.Owner.Level == model.LevelPlatform && !IsMovedLink(e) {
 			changed := e.Old == nil || e.New == nil || string(e.Old.Value) != string(e.New.Value) || e.Old.Kind() != e.New.Kind()
-			repointed[row.Owner.ID] = repointed[row.Owner.ID] || changed && row.Name == model.AgentHostKey
+			repointed[row.Owner.ID] = repointed[row.Owner.ID] || (changed && row.Name == model.AgentHostKey)
 		}
 	}
 	for _, id := range slices.Sorted(maps.Keys(repointed)) {
 		p, ok := state.Get[model.PlatformRow](tx, id)
-		if !ok || p.Hypervisor == nil && !model.IsAgentDriver(p.Document.Driver.ClassName) {
+		if !ok || (p.Hypervisor == nil && !model.IsAgentDriver(p.Document.Driver.ClassName)) {
 			continue
 		}
 		if err := grantHypervisor(tx, id, repointed[id], manages); err != nil {
@@ -73,7 +73,7 @@ func grantHypervisor(tx *state.Tx, platformID string, repointed bool, manages Ma
 			"or delete or forget their instances first", p.Name, was.Name)
 	}
 	grant := GrantOf(tx, host)
-	if grant == p.Hypervisor || grant != nil && p.Hypervisor != nil && *grant == *p.Hypervisor {
+	if grant == p.Hypervisor || (grant != nil && p.Hypervisor != nil && *grant == *p.Hypervisor) {
 		return nil
 	}
 	p.Hypervisor = grant

@@ -61,7 +61,7 @@ func RecordInstallerStep(tx *state.Tx, instanceID, step string) error {
 func RecordInstallerQuestion(tx *state.Tx, instanceID, question, log string) error {
 	w, i, err := installation(tx, instanceID)
 	question = model.PlainText(question)
-	if err != nil || w.Failed && w.Question == "" || w.Question == question {
+	if err != nil || (w.Failed && w.Question == "") || w.Question == question {
 		return err
 	}
 	w.Question = question

@@ -93,7 +93,7 @@ func propertyKeys(r state.Reader, orgID string, was, is []model.Property) []stri
 		named := func(p model.Property) bool { return p.Key == s.Property }
 		from := slices.IndexFunc(was, named)
 		to := slices.IndexFunc(is, named)
-		if from < 0 && to < 0 || from >= 0 && to >= 0 && was[from].Value == is[to].Value {
+		if (from < 0 && to < 0) || (from >= 0 && to >= 0 && was[from].Value == is[to].Value) {
 			continue
 		}
 		keys = append(keys, s.Name)
@@ -151,7 +151,7 @@ func moveApplicationJobs(tx *state.Tx, orgID, was, is string) error {
 	for _, j := range lookup.All[model.JobRow](tx, orgID) {
 		a, err := model.Decode[model.HostAction](model.ToJSON(j.Document.Arguments))
 		origin, _ := ParseResource(a.Resource)
-		if err != nil || a.Application != was && origin.Application != was {
+		if err != nil || (a.Application != was && origin.Application != was) {
 			continue
 		}
 		j, _ = state.Edit[model.JobRow](tx, j.ID)

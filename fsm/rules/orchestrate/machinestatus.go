@@ -28,7 +28,7 @@ func RecordMachineStatus(tx *state.Tx, seen *model.InstanceRow, s MachineStatus)
 	}
 	w, hasWork := state.Get[model.MachineWork](tx, i.ID)
 	switch {
-	case i.Version != seen.Version || hasWork && w.Blocks():
+	case i.Version != seen.Version || (hasWork && w.Blocks()):
 		return model.Errorf(model.Conflict, "the instance has changed")
 	case hasWork && w.Provisions() && i.Provisioning && (!s.Gone || w.Since.IsZero()):
 		return nil // the failure stays, and a machine that was never started was not deleted

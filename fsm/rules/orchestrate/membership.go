@@ -61,7 +61,7 @@ func (p *membershipPlanner) next(h *model.HostRow, cause roleCause) (old, next m
 	var roles []*model.RoleRow
 	isNew := func(role *model.RoleRow) bool { return !slices.Contains(old.Roles, role.ID) }
 	for _, role := range p.matcher.Roles {
-		if m := results[role.ID]; m == fleet.Matches || m == fleet.Unsure && !isNew(role.RoleRow) && !slices.Contains(old.Kept, role.ID) {
+		if m := results[role.ID]; m == fleet.Matches || (m == fleet.Unsure && !isNew(role.RoleRow) && !slices.Contains(old.Kept, role.ID)) {
 			roles = append(roles, role.RoleRow)
 		}
 	}
@@ -133,7 +133,7 @@ func roleConflict(r state.Reader, a, b *model.RoleRow) string {
 	others := lookup.SettingRows(r, b.ID)
 	for _, s := range lookup.SettingRows(r, a.ID) {
 		i := slices.IndexFunc(others, func(o *model.SettingRow) bool { return o.Name == s.Name })
-		if i >= 0 && (s.Link != others[i].Link || s.Property != others[i].Property || s.Hosts != others[i].Hosts || s.Hosts == "" && !sameJSON(s.Value, others[i].Value)) {
+		if i >= 0 && (s.Link != others[i].Link || s.Property != others[i].Property || s.Hosts != others[i].Hosts || (s.Hosts == "" && !sameJSON(s.Value, others[i].Value))) {
 			return fmt.Sprintf("the roles %q and %q give the setting %q different values", a.Name, b.Name, s.Name)
 		}
 	}

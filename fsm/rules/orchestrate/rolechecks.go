@@ -134,7 +134,7 @@ func (g *RoleGuard) CheckToken(t *model.EnrollToken) error {
 		}
 	}
 	for _, h := range state.List[model.HostRow](g.r, model.ObjectsOf(t.EnvID)) {
-		if _, taken := state.Get[model.InstanceRow](g.r, h.ID); taken || t.HostID != "" && t.HostID != h.ID {
+		if _, taken := state.Get[model.InstanceRow](g.r, h.ID); taken || (t.HostID != "" && t.HostID != h.ID) {
 			continue
 		}
 		was := h

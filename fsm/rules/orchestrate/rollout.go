@@ -57,7 +57,7 @@ func SetWaves(r state.Reader, ro *model.RolloutRow, w model.Waves, several bool)
 	w.MaxFailures = cmp.Or(w.MaxFailures, defaults.MaxFailures)
 	// The changes of a site are held until all are planned, so that each host gets one.
 	w = completeWaves(w)
-	if w.Batch != model.BatchAll || w.Canary != "" || w.Verifies() || len(ro.Environments) > 0 || ro.Paced || ro.Site != "" && ro.LastPlan != "" {
+	if w.Batch != model.BatchAll || w.Canary != "" || w.Verifies() || len(ro.Environments) > 0 || ro.Paced || (ro.Site != "" && ro.LastPlan != "") {
 		ro.Waves = w
 		ro.Active = true
 	}
@@ -295,7 +295,7 @@ func WithdrawChanges(tx *state.Tx, ro *model.RolloutRow, hostID string) error {
 	}
 	var apps []string
 	for _, c := range agents.ByNumber(state.List[model.Change](tx, model.OpenChangesOf(hostID))) {
-		if c.Order != "" || ro.Outcome == model.RolloutReverted && c.Rollout == model.RolloutKey(ro.OrgID, ro.ReplacedBy) {
+		if c.Order != "" || (ro.Outcome == model.RolloutReverted && c.Rollout == model.RolloutKey(ro.OrgID, ro.ReplacedBy)) {
 			continue
 		}
 		reason := ""
@@ -323,7 +323,7 @@ func CheckNothingHeld(r state.Reader, row *model.RolloutHostRow) error {
 			continue
 		}
 		later, ok := state.Get[model.RolloutRow](r, c.Rollout)
-		if !ok || later.Reverts || !c.Held && later.HaltIn(r.Epoch()) != model.RolloutPaused {
+		if !ok || later.Reverts || (!c.Held && later.HaltIn(r.Epoch()) != model.RolloutPaused) {
 			continue
 		}
 		var apps []string // none if the changes were deleted

@@ -124,7 +124,7 @@ func (p *settingWriter) checkValueBesideSource(tx *state.Tx, doc *model.Setting,
 	}
 	switch {
 	case doc.Hosts+doc.Sealed == "", len(doc.Value) == 0, string(doc.Value) == lookup.Mask:
-	case doc.Version != 0 && (doc.Version != old.Version || doc.UUID != "" && doc.UUID != old.ID), isImporting(tx.Untracked(), p.owner.OrgID):
+	case doc.Version != 0 && (doc.Version != old.Version || (doc.UUID != "" && doc.UUID != old.ID)), isImporting(tx.Untracked(), p.owner.OrgID):
 	case doc.Sealed != "" && doc.Sealed != old.Sealed:
 		return model.Errorf(model.Invalid, "setting %q has sealed and value: keep one", doc.Key)
 	case doc.Hosts != "" && (old.Hosts == "" || !sameJSON(doc.Value, old.Value)): // an old value that is no list may be a secret to guess
@@ -248,7 +248,7 @@ func replaceSource(doc *model.Setting, sent model.Setting) {
 		doc.Property = sent.Property
 		doc.Version = sent.Version
 	}
-	if supplied || len(sent.Value) > 0 && string(sent.Value) != lookup.Mask || sent.Link != "" || sent.Property != "" {
+	if supplied || (len(sent.Value) > 0 && string(sent.Value) != lookup.Mask) || sent.Link != "" || sent.Property != "" {
 		doc.Hosts = sent.Hosts
 		doc.Sealed = sent.Sealed
 	}

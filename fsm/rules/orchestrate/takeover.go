@@ -234,7 +234,7 @@ func unreachedBy(r state.Reader, hostID string) (names string) {
 // replaceCorrected makes ro the correction of an earlier edit of the same application, setting or site: of the oldest that has stopped, or
 // else of one that has a waiting change which ro corrects.
 func replaceCorrected(tx *state.Tx, ro *model.RolloutRow, samples []*model.Change) error {
-	if ro.Edit == nil && ro.Site == "" || ro.Reverts {
+	if (ro.Edit == nil && ro.Site == "") || ro.Reverts {
 		return nil
 	}
 	r := tx.Untracked()
@@ -249,7 +249,7 @@ func replaceCorrected(tx *state.Tx, ro *model.RolloutRow, samples []*model.Chang
 		}
 	}
 	i := slices.IndexFunc(found, func(old *model.RolloutRow) bool {
-		return old.Outcome == "" && (ro.Edit.Overlaps(old.Edit) || ofSameSite(ro, old) && old.Halt == model.RolloutStopped)
+		return old.Outcome == "" && (ro.Edit.Overlaps(old.Edit) || (ofSameSite(ro, old) && old.Halt == model.RolloutStopped))
 	})
 	if i < 0 {
 		return nil
@@ -267,12 +267,12 @@ func inheritWaves(r state.Reader, ro *model.RolloutRow, c *model.Change, hosts i
 	for _, e := range outdated(r, ro, c) {
 		other, ok := state.Get[model.RolloutRow](r, e.Rollout)
 		held := agents.HeldBack(r, e) != ""
-		if !ok || other.ID == ro.ID || !held && !other.InWaves() { // a released change gives its place in the wave away
+		if !ok || other.ID == ro.ID || (!held && !other.InWaves()) { // a released change gives its place in the wave away
 			continue
 		}
 		some, all := corrects(c, e.Keys)
 		switch halt := other.HaltIn(r.Epoch()); {
-		case other.ID == ro.Replaces && (ro.Reverts || other.Halt == model.RolloutStopped && len(other.Carries) == 0): // SetWaves has its waves
+		case other.ID == ro.Replaces && (ro.Reverts || (other.Halt == model.RolloutStopped && len(other.Carries) == 0)): // SetWaves has its waves
 		case all && (asked || hosts == 1):
 		case all, ofSameSite(ro, other) && other.Halt == model.RolloutStopped:
 			slowDown(r, ro, other, hosts)

@@ -177,7 +177,7 @@ func takeOverSite(tx *state.Tx, ro *model.RolloutRow, c *model.Change) (lists []
 	var apps []string
 	changes := slices.Concat(state.List[model.Change](tx, model.FailedChangesOf(c.HostID)), state.List[model.Change](tx, model.OpenChangesOf(c.HostID)))
 	for _, earlier := range slices.Compact(agents.ByNumber(changes)) {
-		if earlier.OrderNum >= c.OrderNum || !earlier.Done && earlier.Order != "" {
+		if earlier.OrderNum >= c.OrderNum || (!earlier.Done && earlier.Order != "") {
 			continue
 		}
 		of, ok := state.Get[model.RolloutRow](tx, earlier.Rollout)

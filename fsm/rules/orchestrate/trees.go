@@ -114,7 +114,7 @@ func checkTrees(tx *state.Tx, a *model.ApplicationRow) error {
 	}
 	stored, _ := state.Get[model.ApplicationRow](tx, a.ID)
 	for _, f := range model.TemplatesOf(a) {
-		if _, inTree := model.TreeOf(f.Name); !inTree || a.Files[f.Name] == stored.Files[f.Name] && reflect.DeepEqual(f, stored.Document.File(f.Name)) {
+		if _, inTree := model.TreeOf(f.Name); !inTree || (a.Files[f.Name] == stored.Files[f.Name] && reflect.DeepEqual(f, stored.Document.File(f.Name))) {
 			continue
 		}
 		if err := plan.CheckTemplate(tx, a.OrgID, f, contentOf(tx, a.OrgID, a.Files[f.Name])); err != nil {

@@ -116,10 +116,10 @@ func Retry(r state.Reader, h *model.HostRow, old *model.Change, skipInterrupted 
 			}
 			t.Fail = err.Error()
 		}
-		if obsolete[keyOfTask(&t)] || len(obsolete) > 0 && t.Dropped { // the edit that replaced its successor releases it
+		if obsolete[keyOfTask(&t)] || (len(obsolete) > 0 && t.Dropped) { // the edit that replaced its successor releases it
 			continue
 		}
-		if t.Status == model.TaskOK || skipInterrupted && t.Interrupted {
+		if t.Status == model.TaskOK || (skipInterrupted && t.Interrupted) {
 			continue
 		}
 		key := sharedKey(t.Collection, t.Resource)

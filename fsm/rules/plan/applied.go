@@ -108,7 +108,7 @@ func NotApplied(r state.Reader, a *model.AppliedRow) []Unapplied {
 			t := &d.Tasks[i]
 			key := keyOfTask(t)
 			why := whyNotApplied(applied[key], t)
-			if why == "" || applied[key] == nil && d.awaitsUpload(t) {
+			if why == "" || (applied[key] == nil && d.awaitsUpload(t)) {
 				matches[key] = true
 			} else if !declared[key] {
 				u := Unapplied{Origin: t.Origin, Title: title(t.Collection, t.Resource), Why: why}
@@ -191,14 +191,14 @@ func whyNotApplied(was, is *model.Task) string {
 
 // sameContent reports whether two tasks write the same file, except for the time of its rendering.
 func sameContent(a, b *model.Task) bool {
-	return a.Content == b.Content || a.Inputs != "" && a.Inputs == b.Inputs
+	return a.Content == b.Content || (a.Inputs != "" && a.Inputs == b.Inputs)
 }
 
 // removeLeftovers plans the removal of the resources that no application declares and no open change removes. It returns the tasks
 // that restart services, by the id of their application.
 func (p *planner) removeLeftovers() map[string][]int {
 	a, ok := state.Get[model.AppliedRow](p.r, p.host.ID)
-	if _, behind := state.Get[model.NotAppliedRow](p.r, p.host.ID); !ok || !behind && !a.Compare {
+	if _, behind := state.Get[model.NotAppliedRow](p.r, p.host.ID); !ok || (!behind && !a.Compare) {
 		return nil
 	}
 	left := lastTasks(p.r, a)

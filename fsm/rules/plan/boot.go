@@ -143,7 +143,7 @@ func (m *machineData) with(settings variables, token string) variables {
 		id = cmp.Or(m.boot.machineID, i.ID)
 		enabled = !i.Agentless
 	}
-	if exists && !i.Provisioning || textOf(m.distribution.vars[model.FlavorImage]) != "" {
+	if (exists && !i.Provisioning) || textOf(m.distribution.vars[model.FlavorImage]) != "" {
 		mode = "define"
 	}
 	packages, services := SoftwareOf(m.r, m.host)
@@ -199,7 +199,7 @@ func domainType(settings variables) string {
 // its applications.
 func (m *machineData) isTemplate(key string) bool {
 	text := textOf(m.distribution.vars[key])
-	if m.distribution.sources[key].Secret || !strings.Contains(text, "${") && !strings.Contains(text, "<#") {
+	if m.distribution.sources[key].Secret || (!strings.Contains(text, "${") && !strings.Contains(text, "<#")) {
 		return false
 	}
 	return m.rank(key) > 0
@@ -251,7 +251,7 @@ func (m *machineData) fillSpellings() {
 	d := m.distribution
 	for _, key := range []string{model.FlavorKernel, model.FlavorInitrd, model.FlavorArgs} {
 		set := slices.DeleteFunc(model.Spellings(key), func(name string) bool {
-			return d.vars[name] == nil || name != key && m.rank(name) == 0 // an application may have a setting "kernel"
+			return d.vars[name] == nil || (name != key && m.rank(name) == 0) // an application may have a setting "kernel"
 		})
 		if answers := textOf(d.vars[model.FlavorConfig]); len(set) == 0 && key == model.FlavorArgs && answers != "" {
 			d.vars[key] = model.ToJSON("text ks=" + m.boot.FileURL(answers) + " inst.ks=" + m.boot.FileURL(answers))

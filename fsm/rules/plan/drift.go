@@ -71,7 +71,7 @@ const cannotBeChecked = "cannot be checked: "
 
 // title names a resource in a sentence: "/etc/motd", "service nginx".
 func title(kind, key string) string {
-	if strings.HasPrefix(key, "/") && !model.IsEntryType(kind) || key == kind {
+	if (strings.HasPrefix(key, "/") && !model.IsEntryType(kind)) || key == kind {
 		return key
 	}
 	return collection.Noun(kind) + " " + key

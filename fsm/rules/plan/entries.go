@@ -270,7 +270,7 @@ func MaskState(r state.Reader, hostID string, observed json.RawMessage) json.Raw
 	forms := formsOf(knownSecrets(r, h))
 	changed := false
 	masked := collection.MapTexts(found, func(text string) any {
-		if len(forms) == 0 || len(text) <= MaxMasked && maskForms(text, forms) == text {
+		if len(forms) == 0 || (len(text) <= MaxMasked && maskForms(text, forms) == text) {
 			return text
 		}
 		changed = true

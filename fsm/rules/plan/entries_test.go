@@ -153,7 +153,7 @@ func TestContradictingApplicationsGetAWarning(t *testing.T) {
 			_, err := orchestrate.InstallApplication(tx, w.Org, w.HostID, model.ApplicationContext{Application: "other"})
 			return err
 		})
-		if got := strings.Join(w.Change(w.HostID).Warnings, "\n"); !strings.Contains(got, want) || want == "" && got != "" {
+		if got := strings.Join(w.Change(w.HostID).Warnings, "\n"); !strings.Contains(got, want) || (want == "" && got != "") {
 			t.Errorf("%s: the warning is %q, want %q", list, got, want)
 		}
 	}

@@ -269,7 +269,7 @@ func (c *compiled) key(r state.Reader, host *model.HostRow, app *model.Applicati
 	}
 	// Hosts differ in some fact, so only those count that the templates name.
 	for _, name := range slices.Sorted(maps.Keys(facts)) {
-		if !c.namesFacts || strings.Contains(c.text, FactsVariable+"."+name) || len(app.Document.Compatibility) > 0 && (name == "os" || name == "osVersion") {
+		if !c.namesFacts || strings.Contains(c.text, FactsVariable+"."+name) || (len(app.Document.Compatibility) > 0 && (name == "os" || name == "osVersion")) {
 			b = fmt.Appendf(b, "fact %q=%s\n", name, facts[name])
 		}
 	}
@@ -341,7 +341,7 @@ func (c *compiled) maskOf(key string, vars variables) jsonschema.Mask {
 	mask := jsonschema.Mask{Text: model.MaskText}
 	if uses, ok := c.defaults[key]; ok {
 		for name, value := range vars {
-			mask.Inside = mask.Inside || name != key && uses.Reads(name) && strings.Contains(string(value), mask.Text)
+			mask.Inside = mask.Inside || (name != key && uses.Reads(name) && strings.Contains(string(value), mask.Text))
 		}
 	}
 	return mask

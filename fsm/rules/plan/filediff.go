@@ -56,7 +56,7 @@ func VersionsOf(r state.Reader, orgID, hostID, appName, file string, see See) (*
 		v.applied = version{"as applied", was, ok || last.Content == ""}
 	}
 	v.mask.forms = formsOf(knownSecrets(r, host))
-	if len(SecretOwners(sources)) > 0 || applied && last.Secret {
+	if len(SecretOwners(sources)) > 0 || (applied && last.Secret) {
 		public, _, err := newRenderer(r, host, lookup.OwnerOf(ctx), func(_ model.Owner, secret bool) bool { return !secret }).file(app, f)
 		if err != nil { // the template cannot compute with masks, so no line is known to be public
 			public = nil

@@ -262,7 +262,7 @@ func (x *impact) files(h *model.HostRow, o model.Owner, k model.TemplatedRow, ke
 	}
 	for _, f := range model.TemplatesOf(k) {
 		tree, inTree := model.TreeOf(f.Name)
-		if written["file://"+f.Name] || inTree && written["tree://"+tree] || !slices.ContainsFunc(keys, x.usesOf(k, f).Reads) {
+		if written["file://"+f.Name] || (inTree && written["tree://"+tree]) || !slices.ContainsFunc(keys, x.usesOf(k, f).Reads) {
 			continue
 		}
 		x.other(h, o, "files/"+f.Name)

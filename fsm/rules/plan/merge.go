@@ -39,7 +39,7 @@ func MergeTasks(lists ...[]model.Task) []model.Task {
 		}
 		out = append(slices.DeleteFunc(out, func(t model.Task) bool {
 			verb := verbs[keyOfTask(&t)]
-			return repeated[doneKey(&t)] || verb == VerbRelease || verb != "" && t.Verb != verbAct
+			return repeated[doneKey(&t)] || verb == VerbRelease || (verb != "" && t.Verb != verbAct)
 		}), list...)
 	}
 	slices.SortStableFunc(out, func(a, b model.Task) int {

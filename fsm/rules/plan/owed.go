@@ -29,7 +29,7 @@ func (o *owed) mayInclude(ref model.ResourceRef) bool {
 // includes reports whether a task must run although its description is unchanged. The result does not depend on secrets.
 func (o *owed) includes(t *model.Task) bool {
 	key := keyOfTask(t)
-	return o.keys[key] || o.applied != nil && (t.Secret || len(t.Restart) > 0 || whyNotApplied(o.applied[key], t) != "")
+	return o.keys[key] || (o.applied != nil && (t.Secret || len(t.Restart) > 0 || whyNotApplied(o.applied[key], t) != ""))
 }
 
 // listOwed returns what the machine lacks of the current application. was is the document from which the change is planned. last says

@@ -20,7 +20,7 @@ func PathOrigins(r state.Reader, host *model.HostRow) map[string]model.PathOrigi
 	for _, key := range model.PathKeys() {
 		for _, name := range model.Spellings(key) {
 			e, ok := resolveKey(r, chain, name, nil)
-			if !ok || name != key && m.rank(name) == 0 { // as in fillSpellings
+			if !ok || (name != key && m.rank(name) == 0) { // as in fillSpellings
 				continue
 			}
 			origin := pathOrigin(ActiveSetting(r, chain, name), textOf(e.Value))

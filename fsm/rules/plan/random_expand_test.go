@@ -193,7 +193,7 @@ func (x *expanding) check(byMachine bool) {
 		x.note("  -> %s", rulestest.TaskLine(x.T, c.Tasks))
 		for _, t := range c.Tasks {
 			resource := t.Collection + " " + t.Resource
-			if t.Verb == plan.VerbRelease && (byMachine || failed[t.Origin.Application] && c.Retries == "" || declared["a"][resource] || declared["b"][resource]) {
+			if t.Verb == plan.VerbRelease && (byMachine || (failed[t.Origin.Application] && c.Retries == "") || declared["a"][resource] || declared["b"][resource]) {
 				x.T.Fatalf("%s is released", resource)
 			}
 		}

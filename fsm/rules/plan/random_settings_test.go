@@ -184,7 +184,7 @@ func (l *ledger) change() string {
 		}
 		return "refused cycle"
 	}
-	if (err == nil) == final || err != nil && model.CodeOf(err) != model.Conflict {
+	if (err == nil) == final || (err != nil && model.CodeOf(err) != model.Conflict) {
 		l.T.Fatalf("set %+v at %s: final above is %v, %v", s, p.path, final, err)
 	}
 	if err == nil {
@@ -207,7 +207,7 @@ func (l *ledger) compare(what string, before, after map[string]string) {
 		}
 		id := fmt.Sprint(at, "port")
 		changed := before[id] != after[id]
-		if ran := len(l.Open(p.host)); changed && ran != 1 || !changed && ran != 0 {
+		if ran := len(l.Open(p.host)); (changed && ran != 1) || (!changed && ran != 0) {
 			l.T.Fatalf("after %s: port at %s went from %q to %q, and %d changes are queued", what, p.path, before[id], after[id], ran)
 		}
 		l.Finish(p.host)

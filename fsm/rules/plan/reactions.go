@@ -113,7 +113,7 @@ func (x Reactions) Notified(ref model.ResourceRef) []string {
 // Restarts reports whether the services of the application restart when a resource changes. A handler that names the resource decides
 // instead, unless an entry states restart.
 func (x Reactions) Restarts(r model.Resource) bool {
-	if e, ok := r.(*model.Entry); len(x.notifies) == 0 || ok && e.Restart != nil {
+	if e, ok := r.(*model.Entry); len(x.notifies) == 0 || (ok && e.Restart != nil) {
 		return RestartsServices(r)
 	}
 	_, named := x.lookup(r.Ref())

@@ -79,7 +79,7 @@ func (e edit) changes(key string) bool {
 	}
 	was := e.was.renderer()
 	is := e.is.renderer()
-	return !bytes.Equal(was.defaults[key], is.defaults[key]) || !e.byMachine && len(SecretOwners(is.derived[key])) > 0
+	return !bytes.Equal(was.defaults[key], is.defaults[key]) || (!e.byMachine && len(SecretOwners(is.derived[key])) > 0)
 }
 
 // unchangedFiles returns the files that have the same description and template as before, and read none of the keys. They are not rendered,
@@ -105,7 +105,7 @@ func (e edit) unchangedFiles(keys []string, o *owed) map[model.ResourceRef]bool 
 // markForced makes the earlier tasks of resources differ that must be applied whatever they render as. These include the ones that read
 // secrets and a changed key or list: whether they differ would tell the writer something about the secrets.
 func (e edit) markForced(before, is *Draft, keys []string) {
-	if e.byMachine || !e.force && len(before.Secrets)+len(is.Secrets) == 0 {
+	if e.byMachine || (!e.force && len(before.Secrets)+len(is.Secrets) == 0) {
 		return
 	}
 	secret := map[resourceKey]bool{}
@@ -119,7 +119,7 @@ func (e edit) markForced(before, is *Draft, keys []string) {
 	forced := map[resourceKey]bool{}
 	for _, res := range e.is.app.Document.Resources() {
 		if key := (resourceKey{res.Ref().Type, res.Ref().Key}); e.force || secret[key] {
-			forced[key] = each[res.Ref()] != model.BindingOf(res).Each || len(keys) > 0 && slices.ContainsFunc(keys, e.is.uses(res).Reads)
+			forced[key] = each[res.Ref()] != model.BindingOf(res).Each || (len(keys) > 0 && slices.ContainsFunc(keys, e.is.uses(res).Reads))
 		}
 	}
 	for i := range before.Tasks {
@@ -168,7 +168,7 @@ func (s *Scope) templateDraft(was, is *planner, keys []string) Draft {
 		d = edit{was: was, is: is, description: description, keys: keys, force: s.Write.Force}.draft()
 	}
 	// The state before a deferred plan includes later writes, so the machine may have yet another state.
-	d.Compare = d.Compare || s.Write.Sequence > 0 && len(d.Tasks) == 0 || is.holdsFacts()
+	d.Compare = d.Compare || (s.Write.Sequence > 0 && len(d.Tasks) == 0) || is.holdsFacts()
 	return d
 }
 
@@ -200,7 +200,7 @@ func FactsDraft(before, after state.Reader, ctx *model.ContextRow, changed []str
 
 // machineDraft is FactsDraft for the facts or properties with some names, which change some variables.
 func machineDraft(was, is *planner, what string, changed, keys []string) (d Draft, held string) {
-	if len(keys) == 0 || was.failed != nil && is.failed != nil {
+	if len(keys) == 0 || (was.failed != nil && is.failed != nil) {
 		return Draft{}, ""
 	}
 	names := strings.Join(changed[:min(len(changed), maxNamed)], ", ")

@@ -205,7 +205,7 @@ func (m *removal) handOver(services bool) {
 	}(p.ctx, p.app)
 	for i, d := range m.others {
 		written := m.written[d.ctx.ID]
-		if (d.Ref().Type == model.TypeServices) != services || !m.shared[i] && (!services || len(written) == 0) {
+		if (d.Ref().Type == model.TypeServices) != services || (!m.shared[i] && (!services || len(written) == 0)) {
 			continue
 		}
 		if p.ctx != d.ctx {

@@ -84,15 +84,15 @@ func (p *planner) dropChecks() {
 // risky takes no mark from a resource that it updates.
 func (p *planner) markAction(mark *model.Risky, do model.Action) {
 	update := do.Action == "update"
-	if mark == nil || mark.Off && update {
+	if mark == nil || (mark.Off && update) {
 		return
 	}
 	kind, name, _ := do.Target()
 	for i := range p.draft.Tasks {
 		t := &p.draft.Tasks[i]
 		tree, _ := model.TreeOf(t.Origin.Name)
-		named := t.Origin.Type == kind+"s" && t.Origin.Name == name || kind == "tree" && tree == name ||
-			kind == "resource" && t.Origin.Type+"/"+t.Origin.Name == name
+		named := (t.Origin.Type == kind+"s" && t.Origin.Name == name) || (kind == "tree" && tree == name) ||
+			(kind == "resource" && t.Origin.Type+"/"+t.Origin.Name == name)
 		if named && t.Origin.Application == p.app.Name && update == (t.Verb == VerbApply) {
 			t.Risky = inheritRisky(mark, t.Risky)
 		}

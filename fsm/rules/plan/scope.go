@@ -120,7 +120,7 @@ func (s *Scope) eachUser(f func(o model.Owner, app *model.ApplicationRow)) {
 
 // mayUse reports whether a key may matter to an application: to its templates, or to handlers that the write runs.
 func (s *Scope) mayUse(app *model.ApplicationRow, key string) bool {
-	return slices.Contains(s.Write.Readers, app.ID) || !s.Write.Unsent && hasHandler(app, key)
+	return slices.Contains(s.Write.Readers, app.ID) || (!s.Write.Unsent && hasHandler(app, key))
 }
 
 // Size returns an upper bound for the number of contexts that the write affects, without reading hosts.
@@ -345,7 +345,7 @@ func (p *planner) difference(doc *model.Application, o *owed, before, is Draft) 
 		t.Restart = slices.Clone(t.Restart)
 		t.Restart = slices.DeleteFunc(t.Restart, func(from int) bool { _, differs := now[from]; return !differs })
 		same := ok && bytes.Equal(old.Want, t.Want) && sameContent(old, &t) && old.Fail == t.Fail && (before.templates[key] == "") == (is.templates[key] == "")
-		same = same && (!t.Secret && !old.Secret || before.templates[key] == is.templates[key])
+		same = same && ((!t.Secret && !old.Secret) || before.templates[key] == is.templates[key])
 		for j, from := range t.Restart {
 			t.Restart[j] = now[from]
 		}

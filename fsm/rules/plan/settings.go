@@ -239,7 +239,7 @@ func editedResources(tasks []model.Task, was map[string]*model.Task) (keys []str
 		t := &tasks[i]
 		old := was[doneKey(t)]
 		key := model.KeyResource + t.Collection + "/" + t.Resource
-		if t.Verb == verbAct || slices.Contains(keys, key) || old != nil && !t.Secret && bytes.Equal(old.Want, t.Want) && sameContent(old, t) {
+		if t.Verb == verbAct || slices.Contains(keys, key) || (old != nil && !t.Secret && bytes.Equal(old.Want, t.Want) && sameContent(old, t)) {
 			continue
 		}
 		keys = append(keys, key)

@@ -49,7 +49,7 @@ func checkEmptyLists(r state.Reader, host *model.HostRow, app, expanded *model.A
 		tasks := lookup.WithTasks(r, c).Tasks
 		for i := range tasks {
 			switch t := &tasks[i]; {
-			case t.Monitor == nil || t.Action != "" || c.Done && t.Status != model.TaskOK:
+			case t.Monitor == nil || t.Action != "" || (c.Done && t.Status != model.TaskOK):
 			case *t.Monitor:
 				had[keyOfTask(t)] = t
 			case !c.Done:
@@ -74,7 +74,7 @@ func checkEmptyLists(r state.Reader, host *model.HostRow, app, expanded *model.A
 // decidingEmptyList returns the first key whose value is an empty list of hosts that a field may read, or "". The chain must be listed.
 func decidingEmptyList(r state.Reader, app *model.ApplicationRow, chain Chain) (first string) {
 	for _, s := range chain.listed {
-		if s.Hosts == "" && s.Link == "" || first != "" && s.Name >= first {
+		if (s.Hosts == "" && s.Link == "") || (first != "" && s.Name >= first) {
 			continue
 		}
 		e, _ := resolveKey(r, chain, s.Name, nil)

@@ -148,7 +148,7 @@ func (t *target) stillHas(a *model.HostAction) bool {
 		return environmentName(t.tx, t.host.EnvID()) == a.Environment
 	case "label":
 		for key, value := range a.Labels {
-			if now, ok := t.host.Labels[key]; ok != (value != nil) || ok && now != *value {
+			if now, ok := t.host.Labels[key]; ok != (value != nil) || (ok && now != *value) {
 				return false
 			}
 		}

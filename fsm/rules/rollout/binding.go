@@ -69,7 +69,7 @@ func (w World) turnDigests(ctx context.Context, tx *state.Tx, ro *model.RolloutR
 	view := tx.Before()
 	out := orchestrate.Digests{}
 	old, exists := state.Get[model.RolloutRow](view, ro.Key())
-	if !exists && ro.Selected == "" || exists && !resumes(old, ro) && (ro.Halt == model.RolloutPaused || ro.Outcome != "") {
+	if (!exists && ro.Selected == "") || (exists && !resumes(old, ro) && (ro.Halt == model.RolloutPaused || ro.Outcome != "")) {
 		return out, nil
 	}
 	if exists && !resumes(old, ro) {
@@ -167,7 +167,7 @@ func Bind(tx *state.Tx, key string, hosts orchestrate.Digests) (err error) {
 // BindSteps is Bind for the orchestrations that a transaction triggers, or begins in a pipeline. Call it once the plan of the transaction is compared.
 func (w World) BindSteps(ctx context.Context, tx *state.Tx) error {
 	for _, ro := range state.Created[model.RolloutRow](tx) {
-		if ro.Orchestration == nil || ro.Orchestration.Pipeline == "" && !ro.Orchestration.Triggered {
+		if ro.Orchestration == nil || (ro.Orchestration.Pipeline == "" && !ro.Orchestration.Triggered) {
 			continue
 		}
 		hosts, err := w.turnDigests(ctx, tx, ro)

@@ -23,7 +23,7 @@ const checkExecution = "check"
 func (w World) nextCheck(r state.Reader, s status) (next step) {
 	for _, row := range s.rows {
 		switch {
-		case row.State != model.RolloutRunning || row.Check != model.CheckDue && row.Check != model.CheckSoaking || hasOpenChanges(r, row):
+		case row.State != model.RolloutRunning || (row.Check != model.CheckDue && row.Check != model.CheckSoaking) || hasOpenChanges(r, row):
 		case row.Check == model.CheckDue || s.Outcome != "" || !r.Now().Before(row.SoakEnds) || agentLost(r, row) || brokenService(r, row) != "":
 			next.rows = append(next.rows, row)
 		case next.at.IsZero() || row.SoakEnds.Before(next.at):

@@ -88,7 +88,7 @@ func (s status) state() model.RolloutState {
 	running := s.has(model.RolloutRunning) || slices.ContainsFunc(s.rows, s.retries)
 	open := s.planning || running || s.has(model.RolloutPending)
 	switch {
-	case open && (s.Halt == model.RolloutPaused || s.Halt == model.RolloutStopped && !running):
+	case open && (s.Halt == model.RolloutPaused || (s.Halt == model.RolloutStopped && !running)):
 		return s.Halt
 	case open:
 		return model.RolloutRunning
@@ -165,7 +165,7 @@ func (s status) verbs(r state.Reader) []string {
 	add(VerbResume, now.Open() && !canceling && (s.Halt != "" || s.stalled(r)))
 	add(VerbCancel, now.Open() && !canceling)
 	add(VerbRetry, s.has(model.RolloutFailed) && s.ReplacedBy == "" && now != model.RolloutPaused && !canceling && (s.Orchestration == nil || s.Outcome == ""))
-	add(VerbRevert, s.Outcome != model.RolloutReverted && (s.Edit != nil && s.Edit.Undo != "" || s.action.reversible))
+	add(VerbRevert, s.Outcome != model.RolloutReverted && ((s.Edit != nil && s.Edit.Undo != "") || s.action.reversible))
 	return verbs
 }
 
@@ -211,7 +211,7 @@ func Control(tx *state.Tx, old *model.RolloutRow, verb, hostID string) (*model.R
 		ro.Reason = ""
 		gate.Declare(tx, ro.Orchestration.OtherHosts(), nil)
 	}
-	if verb == VerbResume || verb == VerbRetry && ro.Orchestration != nil {
+	if verb == VerbResume || (verb == VerbRetry && ro.Orchestration != nil) {
 		if err := s.declareRest(tx); err != nil {
 			return nil, err
 		}
@@ -272,7 +272,7 @@ func (w World) Revert(tx *state.Tx, of *model.RolloutRow, waves model.Waves, may
 	if err := s.check(tx.Before(), VerbRevert); err != nil {
 		return nil, found, err
 	}
-	if s.planning || of.Edit != nil && len(state.Keys[model.DeferredPlan](tx, model.DeferredPlansOf(of.OrgID))) > 0 {
+	if s.planning || (of.Edit != nil && len(state.Keys[model.DeferredPlan](tx, model.DeferredPlansOf(of.OrgID))) > 0) {
 		return nil, found, model.Errorf(model.Unavailable, "a write is still being planned: pause rollout %s now, or try again in a moment", of.ID)
 	}
 	ro = orchestrate.NewRollout(tx, of.OrgID)

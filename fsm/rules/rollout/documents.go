@@ -90,9 +90,9 @@ func (v Viewer) permitted(s status, may func(envID, hostID string) bool) []*mode
 
 // visible returns a rollout with only the hosts that the caller may read, and whether the caller may know of it.
 func (v Viewer) visible(s status) (status, bool) {
-	unknown := len(s.rows) == 0 || s.planning && s.Action == nil
+	unknown := len(s.rows) == 0 || (s.planning && s.Action == nil)
 	s.rows = v.permitted(s, v.MayRead)
-	return s, len(s.rows) > 0 || unknown && v.MayRead(s.Cause.EnvID, s.Cause.HostID)
+	return s, len(s.rows) > 0 || (unknown && v.MayRead(s.Cause.EnvID, s.Cause.HostID))
 }
 
 // May reports whether the caller has the right to a verb: it may make the same edit, or change all the hosts. Only the first allows
@@ -103,7 +103,7 @@ func (v Viewer) may(s status, verb string) bool {
 	switch {
 	case s.Edit != nil && (v.MayEdit(s.Edit) || verb == VerbRevert):
 		return v.MayEdit(s.Edit)
-	case len(s.rows) == 0 || s.planning && s.Action == nil:
+	case len(s.rows) == 0 || (s.planning && s.Action == nil):
 		return v.MayOperate(s.Cause.EnvID, s.Cause.HostID)
 	}
 	s.rows = s.where(func(row *model.RolloutHostRow) bool { return !row.Linked })
@@ -203,7 +203,7 @@ func (v Viewer) title(s status) string {
 func (v Viewer) shownState(s status, row *model.RolloutHostRow) model.RolloutState {
 	if row.State == model.RolloutRunning && row.Turn == nil {
 		_, waits := unclaimed(v.State, row)
-		if changes := agents.ChangesOf(v.State, row); waits || len(changes) > 0 && unsent(changes[0]) {
+		if changes := agents.ChangesOf(v.State, row); waits || (len(changes) > 0 && unsent(changes[0])) {
 			return model.RolloutPending
 		}
 	}
@@ -223,19 +223,19 @@ type Filter struct {
 // List returns up to limit rollouts after a position, the newest first. last is the position of the last one if there are more.
 func (v Viewer) List(f Filter, after string, limit int) (docs []model.Rollout, last string) {
 	rollouts := newest(v.State, v.OrgID, after)
-	if f.State == StateOpen || f.State != "" && f.State.Open() {
+	if f.State == StateOpen || (f.State != "" && f.State.Open()) {
 		rollouts = slices.Values(mayBeOpen(v.State, v.OrgID))
 	}
 	for ro := range rollouts {
 		if ro.Created.Before(f.Since) {
 			break
 		}
-		if !f.Until.IsZero() && !ro.Created.Before(f.Until) || f.Actor != "" && ro.Actor != f.Actor || after != "" && ro.Position() <= after {
+		if (!f.Until.IsZero() && !ro.Created.Before(f.Until)) || (f.Actor != "" && ro.Actor != f.Actor) || (after != "" && ro.Position() <= after) {
 			continue
 		}
 		all := v.load(ro)
 		s, visible := v.visible(all)
-		if !visible || len(s.rows) == 0 && !s.planning && !s.Reverts {
+		if !visible || (len(s.rows) == 0 && !s.planning && !s.Reverts) {
 			continue
 		}
 		if now := s.state(); f.State != "" && f.State != now && (f.State != StateOpen || !now.Open()) {
@@ -268,7 +268,7 @@ func (v Viewer) hosts(s status, rows []*model.RolloutHostRow) (docs []model.Roll
 		if s.stateOf(row) == model.RolloutPending && s.Halt == "" {
 			doc.Reason = cmp.Or(gates.waits(row), doc.Reason)
 		}
-		if s.action.Name == "patch" || s.action.Name == "reboot" || s.Action == nil && len(s.rows) == 1 { // the routes for one host store no action
+		if s.action.Name == "patch" || s.action.Name == "reboot" || (s.Action == nil && len(s.rows) == 1) { // the routes for one host store no action
 			addPatching(v.State, &doc, row)
 		}
 		docs = append(docs, doc)

@@ -122,7 +122,7 @@ func (f *fleet) checkApproval(before map[string][]string, rolloutID string) erro
 			changed[host] = true
 		}
 	}
-	if reverts || begun && ro.Action != nil {
+	if reverts || (begun && ro.Action != nil) {
 		for _, h := range f.Viewer().Hosts(ro, "") {
 			if slices.Contains(f.Names, h.Host) {
 				changed[h.Host] = true

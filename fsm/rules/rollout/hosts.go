@@ -217,7 +217,7 @@ func driverDone(r state.Reader, row *model.RolloutHostRow) bool {
 		return false
 	}
 	work, working := state.Get[model.MachineWork](r, i.ID)
-	return working && work.Failed || !working && !i.Provisioning
+	return (working && work.Failed) || (!working && !i.Provisioning)
 }
 
 func endDriverWork(tx *state.Tx, _ *model.RolloutRow, row *model.RolloutHostRow) error {

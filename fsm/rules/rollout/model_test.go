@@ -232,11 +232,11 @@ func (f *fleet) noteTurns(host string) {
 	view := f.DB.Local()
 	waits := f.offline[host]
 	for _, c := range agents.ByNumber(state.List[model.Change](view, model.OpenChangesOf(f.IDs[host]))) {
-		waits = waits || c.Order == "" && agents.Withheld(view, c) != ""
+		waits = waits || (c.Order == "" && agents.Withheld(view, c) != "")
 		if _, known := f.due[c.ID]; !known && !waits {
 			f.due[c.ID] = turn{valuesOf(f.description(host)), orchestrate.HasDeferredPlans(view)}
 		}
-		f.late[c.ID] = f.late[c.ID] || waits && !c.Held
+		f.late[c.ID] = f.late[c.ID] || (waits && !c.Held)
 	}
 }
 

@@ -222,9 +222,9 @@ func (s status) runVerbs(r state.Reader) []string {
 	now := s.state()
 	all := s.verbs(r)
 	verbs := slices.DeleteFunc(slices.Clone(all), func(verb string) bool {
-		return verb == VerbRetry || verb == VerbResume && now == model.RolloutStopped
+		return verb == VerbRetry || (verb == VerbResume && now == model.RolloutStopped)
 	})
-	if slices.Contains(all, VerbRetry) || now == model.RolloutStopped && s.Outcome == "" {
+	if slices.Contains(all, VerbRetry) || (now == model.RolloutStopped && s.Outcome == "") {
 		verbs = append(verbs, VerbRestart)
 	}
 	if len(s.skippable(r)) > 0 {

@@ -61,7 +61,7 @@ func (v Viewer) Output(ro *model.RolloutRow, hostID string, after uint64) (model
 	}
 	for _, row := range s.rows {
 		version, _ := state.VersionOf[model.RolloutHostRow](v.State, row.Key())
-		if hostID != "" && row.HostID != hostID || !s.stateOf(row).Open() && version.Index <= after {
+		if (hostID != "" && row.HostID != hostID) || (!s.stateOf(row).Open() && version.Index <= after) {
 			continue
 		}
 		for _, g := range v.results(s, row, executions[row.HostID]) {

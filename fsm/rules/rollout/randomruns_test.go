@@ -115,7 +115,7 @@ func (f *fleet) checkCommand(ro *model.RolloutRow, step, host string) error {
 	if last := f.ran[slot{host, ro.ID}]; last != map[string]string{"in": "out"}[step] {
 		return fmt.Errorf("%s runs %q for %s after %q", name, step, host, last)
 	}
-	if f.paused[ro.ID] || ro.Outcome != "" && ro.Halt != "" {
+	if f.paused[ro.ID] || (ro.Outcome != "" && ro.Halt != "") {
 		return fmt.Errorf("%s runs %q for %s, but is paused or canceled", name, step, host)
 	}
 	out := 0

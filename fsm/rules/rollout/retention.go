@@ -44,7 +44,7 @@ func (c *Cleaner) DeleteOld(ctx context.Context, store orchestrate.Store) (delet
 	for _, orgID := range state.Keys[model.OrganizationRow](view, model.AllOrganizations) {
 		at, has := c.due[orgID]
 		all := model.ObjectsOf(orgID)
-		if has && !view.Now().Before(at) || state.RangeChanged[model.RolloutRow](changed, all) || state.RangeChanged[model.PipelineRunRow](changed, all) {
+		if (has && !view.Now().Before(at)) || state.RangeChanged[model.RolloutRow](changed, all) || state.RangeChanged[model.PipelineRunRow](changed, all) {
 			var n int
 			n, at, err = deleteOldOf(ctx, store, view, orgID)
 			deleted += n
@@ -102,7 +102,7 @@ func deleteOldOf(ctx context.Context, store orchestrate.Store, view *state.View,
 			continue
 		}
 		successor, replaced := state.Get[model.RolloutRow](view, model.RolloutKey(orgID, ro.ReplacedBy))
-		if steps[ro.ID] || replaced && successor.Active || load(view, ro).state().Open() {
+		if steps[ro.ID] || (replaced && successor.Active) || load(view, ro).state().Open() {
 			dueAt(view.Now())
 			continue
 		}

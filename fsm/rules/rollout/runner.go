@@ -266,5 +266,5 @@ func (w World) listHosts(tx *state.Tx, key string) error {
 func (w World) idle(view *state.View, ro model.RolloutRow, hostID string) bool {
 	trial := state.DryRun(view, ro.Actor)
 	_, err := w.carryOut(trial, &ro, hostID)
-	return isSkip(err) || err == nil && !actionOf(&ro).noAgent && !actionOf(&ro).executes() && orchestrate.ChangedHosts(trial) == 0
+	return isSkip(err) || (err == nil && !actionOf(&ro).noAgent && !actionOf(&ro).executes() && orchestrate.ChangedHosts(trial) == 0)
 }

@@ -119,7 +119,7 @@ func changedSettings(tx *state.Tx, write *model.RolloutRow) (all []trigger) {
 
 // needsNothing reports whether the action set or unset would leave a host as it is.
 func (t *target) needsNothing() bool {
-	return t.Application != "" && !t.has(t.Application) || t.stillHas(&t.HostAction)
+	return (t.Application != "" && !t.has(t.Application)) || t.stillHas(&t.HostAction)
 }
 
 // below returns a function that reports whether the settings of an owner apply to a host.

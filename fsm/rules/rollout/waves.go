@@ -85,7 +85,7 @@ func (s status) cancellation(r state.Reader) step {
 	ro := *s.RolloutRow
 	rows := s.where(func(row *model.RolloutHostRow) bool {
 		_, waits := unclaimed(r, row)
-		return waits || s.stateOf(row) == model.RolloutPending || row.State == model.RolloutRunning && slices.ContainsFunc(agents.ChangesOf(r, row), unsent)
+		return waits || s.stateOf(row) == model.RolloutPending || (row.State == model.RolloutRunning && slices.ContainsFunc(agents.ChangesOf(r, row), unsent))
 	})
 	if len(rows) == 0 {
 		ro.Halt = ""
@@ -153,7 +153,7 @@ func (s status) siblingAtWork(r state.Reader) bool {
 		other := load(r, ro)
 		return slices.ContainsFunc(other.in(model.RolloutRunning), func(row *model.RolloutHostRow) bool {
 			first := agents.FirstOpen(r, row.HostID)
-			return sameOrchestration(s.RolloutRow, ro) || checkWaits(row) != "" || first != nil && (!unsent(first) || other.Halt == "") && other.waitsFor(r, row) == ""
+			return sameOrchestration(s.RolloutRow, ro) || checkWaits(row) != "" || (first != nil && (!unsent(first) || other.Halt == "") && other.waitsFor(r, row) == "")
 		})
 	})
 }
@@ -273,7 +273,7 @@ func (s status) countByWaves(rows []*model.RolloutHostRow) map[string]int {
 // waitsFor returns why a host cannot work on the rollout now, or "".
 func (s status) waitsFor(r state.Reader, row *model.RolloutHostRow) string {
 	h, ok := state.Get[model.HostRow](r, row.HostID)
-	if !ok || s.action.noAgent && !row.Follows || !hasMachine(r, h.ID) || orchestrate.IsAgentless(r, h) || isRebooting(r, row) {
+	if !ok || (s.action.noAgent && !row.Follows) || !hasMachine(r, h.ID) || orchestrate.IsAgentless(r, h) || isRebooting(r, row) {
 		return ""
 	}
 	switch {

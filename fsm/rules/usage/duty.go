@@ -69,7 +69,7 @@ func (u *Recorder) Step(ctx context.Context, ws *state.WatchSet, periodic bool) 
 	due = slices.DeleteFunc(due, func(id string) bool {
 		row, ok := state.Get[model.UsageRow](view, id)
 		return !lookup.OrganizationThere(view, id) ||
-			ok && row.Hosts == countHosts(view, id) && row.Name == lookup.OrganizationName(view, id) && !ahead(row)
+			(ok && row.Hosts == countHosts(view, id) && row.Name == lookup.OrganizationName(view, id) && !ahead(row))
 	})
 	if periodic {
 		for _, row := range state.List[model.UsageRow](view, model.LatestUsage) {

@@ -110,7 +110,7 @@ func checkURL(text string, mayHaveQuery bool) error {
 	case u.User != nil || Redact(text) != text:
 		return errors.New("location holds a login or password, which all who see the application would read: " +
 			"leave it out, and put it into a file of the application below /etc/apt/auth.conf.d (apt_auth.conf(5)), as a secret setting")
-	case u.RawQuery != "" && !mayHaveQuery || u.ForceQuery || u.Fragment != "" || strings.Contains(text, "#"):
+	case (u.RawQuery != "" && !mayHaveQuery) || u.ForceQuery || u.Fragment != "" || strings.Contains(text, "#"):
 		return errors.New("the URL of location has a part after ? or #, where apt would append its paths: remove it, " +
 			"or write [mirrors=mirrorlist] or [mirrors=metalink] before a list of mirrors")
 	case u.Host == "" && !strings.HasSuffix(scheme, "file") && scheme != "copy":

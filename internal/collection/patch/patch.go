@@ -136,7 +136,7 @@ func ParseOutput(text string) (all []Upgrade) {
 	for line := range strings.Lines(text) {
 		left, after, _ := strings.Cut(strings.TrimSpace(line), " -> ")
 		name, before, replaces := strings.Cut(left, " ")
-		if replaces && (Upgrade{name, before, after}).validate() == nil || !replaces && (Upgrade{name, after, after}).validate() == nil {
+		if (replaces && (Upgrade{name, before, after}).validate() == nil) || (!replaces && (Upgrade{name, after, after}).validate() == nil) {
 			all = append(all, Upgrade{name, before, after})
 		}
 	}

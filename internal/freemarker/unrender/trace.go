@@ -45,7 +45,7 @@ func (t Template) lines() []line {
 			if p.Start >= end {
 				break
 			}
-			l.noParse = l.noParse || p.Kind == freemarker.NoParsePart && p.Start <= start
+			l.noParse = l.noParse || (p.Kind == freemarker.NoParsePart && p.Start <= start)
 			switch {
 			case p.Kind == freemarker.TextPart || p.Kind == freemarker.NoParsePart:
 				literal.WriteString(t.Text[max(p.Start, start):min(p.End, end)])

@@ -24,7 +24,7 @@ type actionFunc func(s *session, a *model.HostAction) error
 func (c command) selectionAction() (name string, complete actionFunc) {
 	for _, action := range hostActionDefinitions() {
 		for _, route := range action.Routes {
-			if route.Name != c.route || route.Shared && c.name() != action.Name {
+			if route.Name != c.route || (route.Shared && c.name() != action.Name) {
 				continue
 			}
 			return action.Name, func(s *session, a *model.HostAction) error {

@@ -114,7 +114,7 @@ func (c command) build(env func(string) string, top bool) *cobra.Command {
 			pathFlag(cmd.PersistentFlags(), param)
 		}
 	}
-	if c.secrets || c.route != "" && routeNamed(c.route, "").MasksSecrets() {
+	if c.secrets || (c.route != "" && routeNamed(c.route, "").MasksSecrets()) {
 		showSecretsFlag(cmd.Flags())
 	}
 	if top && c.access == asUser {
@@ -411,7 +411,7 @@ func routeNamed(name, level string) spec.Route {
 	}
 	all := routes()
 	for i := range all { // a route is large, so it is not copied
-		if r := &all[i]; r.Name == name && (level == "" || r.Level == level || r.Level == "" && level == "organization") || r.Level == "" && slices.Contains(otherNames, r.Name) {
+		if r := &all[i]; (r.Name == name && (level == "" || r.Level == level || (r.Level == "" && level == "organization"))) || (r.Level == "" && slices.Contains(otherNames, r.Name)) {
 			return *r
 		}
 	}

@@ -30,7 +30,7 @@ func (c command) complete(env func(string) string) cobra.CompletionFunc {
 		if len(args) >= len(words) {
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}
-		if c.access == offline || slices.Contains([]string{"PATH", "DIR"}, words[len(args)]) || c.route == "" && words[len(args)] == "FILE" {
+		if c.access == offline || slices.Contains([]string{"PATH", "DIR"}, words[len(args)]) || (c.route == "" && words[len(args)] == "FILE") {
 			return nil, cobra.ShellCompDirectiveDefault
 		}
 		return completeFrom(cmd, args, env, typed, func(s *session) []string {

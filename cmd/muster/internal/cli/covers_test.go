@@ -384,7 +384,7 @@ func TestEveryWriteSaysWhatItDid(t *testing.T) {
 	for _, route := range spec.Routes() {
 		line := strings.TrimPrefix(cmp.Or(lines[route.Name+"@"+route.Level], lines[route.Name]), "muster ")
 		if !route.Built() || route.Method == spec.GET || without[route.Name] != "" || route.Name == "host.preview" || route.Name == "organizations.export" ||
-			route.Level != "" && tried[route.Name] { // the levels have the same command
+			(route.Level != "" && tried[route.Name]) { // the levels have the same command
 			continue
 		}
 		tried[route.Name] = true

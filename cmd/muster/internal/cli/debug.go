@@ -150,7 +150,7 @@ func (s *session) printState(f *cluster.DataDir, view *state.View, at []string) 
 		t.Rows++
 		t.Bytes += uint64(len(r.Value))
 		sizes[r.Table] = t
-		if len(at) == 0 || r.Table != at[0] || len(at) == 2 && r.Key != at[1] {
+		if len(at) == 0 || r.Table != at[0] || (len(at) == 2 && r.Key != at[1]) {
 			return nil
 		}
 		found = true
@@ -232,7 +232,7 @@ func maskedFields(value []byte) []byte {
 	case json.Unmarshal(value, &doc) == nil && doc != nil:
 		marked := marksSecret(doc)
 		for name, v := range doc {
-			if marked && (name == "value" || name == "default") || isSecretName(name) && string(v) != "true" && string(v) != "false" {
+			if (marked && (name == "value" || name == "default")) || (isSecretName(name) && string(v) != "true" && string(v) != "false") {
 				doc[name] = json.RawMessage(maskedValue)
 			} else {
 				doc[name] = maskedFields(v)

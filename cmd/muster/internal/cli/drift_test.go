@@ -142,7 +142,7 @@ func TestDriftIsReadable(t *testing.T) {
 	sh.ok("setting create greeting -f " + sh.file("secret.yaml", "value: hunter2\nschema: {type: string, secret: true}"))
 	machine["/etc/motd"] = "hello hunter1\nsecond\n"
 	for _, line := range []string{"drift list web1 --diff", "drift show web1 applications/web/files/motd", "host reapply web1 web motd --dry-run", "host show web1"} {
-		if got := sh.ok(line); strings.Contains(got, "hunter") || !strings.Contains(got, "hello ********") && line != "host show web1" {
+		if got := sh.ok(line); strings.Contains(got, "hunter") || (!strings.Contains(got, "hello ********") && line != "host show web1") {
 			t.Errorf("muster %s shows a secret, or no diff:\n%s", line, got)
 		}
 	}

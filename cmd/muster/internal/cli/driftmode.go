@@ -248,7 +248,7 @@ func (s *session) confirmPauses(org string, hosts []string) error {
 			env, host, _ := strings.Cut(name, "/")
 			op := client.Op{Name: "host.enforcement.show", Params: map[string]string{"org": org, "env": env, "host": host}}
 			var e model.Enforcement
-			if s.cl.Call(ctx, op, &e) != nil || e.Agent == "connected" && !e.PauseConfirmed {
+			if s.cl.Call(ctx, op, &e) != nil || (e.Agent == "connected" && !e.PauseConfirmed) {
 				return false
 			}
 			if !e.PauseConfirmed && e.Agent != "none" {

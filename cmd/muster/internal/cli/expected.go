@@ -65,7 +65,7 @@ func (s *session) waitForExpected() error {
 		inRoles := map[string]bool{}
 		for {
 			done, err := s.checkExpected(ctx, inRoles)
-			if done || err != nil && ctx.Err() == nil && !isPassing(err) {
+			if done || (err != nil && ctx.Err() == nil && !isPassing(err)) {
 				return err
 			}
 			select {

@@ -40,16 +40,16 @@ func leavesOf(t reflect.Type, above []string, readOnly bool) (all []leaf) {
 		if f.Anonymous {
 			all = append(all, leavesOf(f.Type, above, readOnly)...)
 		}
-		if name == "" || name == "-" || name == "version" && f.Type.Kind() == reflect.Int {
+		if name == "" || name == "-" || (name == "version" && f.Type.Kind() == reflect.Int) {
 			continue
 		}
 		l := leaf{path: append(slices.Clone(above), name), readOnly: readOnly || f.Tag.Get("readonly") != ""}
 		typ := f.Type
-		for typ.Kind() == reflect.Pointer || typ.Kind() == reflect.Slice && typ.Elem().Kind() == reflect.Struct {
+		for typ.Kind() == reflect.Pointer || (typ.Kind() == reflect.Slice && typ.Elem().Kind() == reflect.Struct) {
 			typ = typ.Elem()
 		}
 		switch {
-		case fieldsWithoutEffect()["."+name] != "" || len(above) > 0 && fieldsWithoutEffect()["."+above[len(above)-1]+"."+name] != "":
+		case fieldsWithoutEffect()["."+name] != "" || (len(above) > 0 && fieldsWithoutEffect()["."+above[len(above)-1]+"."+name] != ""):
 			continue
 		case typ.Kind() == reflect.Struct:
 			all = append(all, leavesOf(typ, l.path, l.readOnly)...)
@@ -169,7 +169,7 @@ func (p *fieldProbe) tryFields(o *folder.Object) {
 				p.t.Errorf("%s: its list is empty: add an item to fillLists", name)
 				continue
 			}
-			if len(l.path) == 1 && last == o.Type.NameField || string(model.ToJSON(item[last])) == string(model.ToJSON(value)) {
+			if (len(l.path) == 1 && last == o.Type.NameField) || string(model.ToJSON(item[last])) == string(model.ToJSON(value)) {
 				continue
 			}
 			p.tried++

@@ -64,7 +64,7 @@ func (p *flagProbe) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.requests = append(p.requests, fmt.Sprintf("%s %s?%s %s", r.Method, r.URL.Path, query.Encode(), body))
-	if n := len(p.requests); n > 20 || p.usual != nil && (n > len(p.usual) || p.usual[n-1] != p.requests[n-1]) {
+	if n := len(p.requests); n > 20 || (p.usual != nil && (n > len(p.usual) || p.usual[n-1] != p.requests[n-1])) {
 		p.stop()
 	}
 	if r.Method != http.MethodGet {
@@ -194,7 +194,7 @@ func TestEveryFlagHasAnEffect(t *testing.T) {
 		cmd.Flags().VisitAll(func(f *pflag.Flag) {
 			name := "--" + f.Name
 			key := path + " --" + f.Name
-			if exempt[f.Name]+exempt[key] != "" || slices.Contains(line, name) || slices.Contains(line, "-"+f.Shorthand) || seen[key] && f.Value.Type() != "bool" {
+			if exempt[f.Name]+exempt[key] != "" || slices.Contains(line, name) || slices.Contains(line, "-"+f.Shorthand) || (seen[key] && f.Value.Type() != "bool") {
 				return
 			}
 			a, b := sampleValues(f)
@@ -206,7 +206,7 @@ func TestEveryFlagHasAnEffect(t *testing.T) {
 			if !differs(usual, output, name+"="+a) && !failed {
 				t.Errorf("muster %s: %s=%s has no effect: use it, refuse it, or give the reason in flagsThatNeedData", strings.Join(line, " "), name, a)
 			}
-			if _, removes := f.Annotations[flagMayBeEmpty]; seen[key] || b == "" || failed && removes || f.Hidden {
+			if _, removes := f.Annotations[flagMayBeEmpty]; seen[key] || b == "" || (failed && removes) || f.Hidden {
 				return
 			}
 			seen[key] = true

@@ -300,7 +300,7 @@ func diffFolder(s *session) error {
 			err = s.printDifferences(c.all)
 		}
 	}
-	if err == nil && s.on("detailed-exitcode") && (len(c.all) > 0 || c.site != nil && len(c.site.Added) > 0) {
+	if err == nil && s.on("detailed-exitcode") && (len(c.all) > 0 || (c.site != nil && len(c.site.Added) > 0)) {
 		return errDifferences
 	}
 	return err

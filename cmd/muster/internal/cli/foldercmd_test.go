@@ -345,7 +345,7 @@ func TestImportOfACopyIsPaused(t *testing.T) {
 		if code != exitDone {
 			t.Fatalf("import: %d %s", code, errs)
 		}
-		if got := sh.ok("notification webhook show hook -O copy -o jsonpath={.paused}") + sh.ok("job show night -O copy -o jsonpath={.enabled}"); got != "true\nfalse\n" || errs != "" && !strings.Contains(errs, "paused") {
+		if got := sh.ok("notification webhook show hook -O copy -o jsonpath={.paused}") + sh.ok("job show night -O copy -o jsonpath={.enabled}"); got != "true\nfalse\n" || (errs != "" && !strings.Contains(errs, "paused")) {
 			t.Errorf("%q, %s", got, errs)
 		}
 	}

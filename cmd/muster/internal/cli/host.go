@@ -137,7 +137,7 @@ func showHost(s *session, op client.Op) error {
 	if host.Sync == model.SyncNotApplied && len(host.Failed) == 0 {
 		s.note("  to apply the description: muster host reapply --wait %s", host.Arguments())
 	}
-	if host.Sync == model.SyncNotApplied || host.Sync == model.SyncDrifted || host.State == model.HostError && len(host.Failed) == 0 {
+	if host.Sync == model.SyncNotApplied || host.Sync == model.SyncDrifted || (host.State == model.HostError && len(host.Failed) == 0) {
 		s.note("  to see more: muster drift list %s", host.Arguments())
 	}
 	return nil

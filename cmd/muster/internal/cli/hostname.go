@@ -64,7 +64,7 @@ func (s *session) proposeHost(name string, err error) error {
 // printList prints objects. With -o name, a host outside the current environment is ENVIRONMENT/HOST: the next command would take
 // the bare name for another host.
 func (s *session) printList(items []json.RawMessage, cols []model.Column) error {
-	if s.form != "name" || len(cols) < 2 || cols[1].Field != "environment" || cols[0].Field != "host" && cols[0].Field != "name" {
+	if s.form != "name" || len(cols) < 2 || cols[1].Field != "environment" || (cols[0].Field != "host" && cols[0].Field != "name") {
 		return s.printer.printList(items, cols)
 	}
 	current := s.environment(s.organization())

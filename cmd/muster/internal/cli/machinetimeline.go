@@ -27,7 +27,7 @@ func (t *machineSteps) next(ctx context.Context) ([]model.MachineEntry, error) {
 	seen := map[int]model.MachineEntry{}
 	for _, e := range all {
 		old := t.seen[e.Number]
-		if old.Result != e.Result || old.Attempt != e.Attempt || e.Result == model.StepRunning && old.Text != e.Text {
+		if old.Result != e.Result || old.Attempt != e.Attempt || (e.Result == model.StepRunning && old.Text != e.Text) {
 			changed = append(changed, e)
 		}
 		seen[e.Number] = e

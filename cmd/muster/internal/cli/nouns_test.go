@@ -391,7 +391,7 @@ func TestMisspelledSettingKeyIsNoticed(t *testing.T) {
 		"setting set listen_port 80 -E Dev":         "",
 	} {
 		_, errs, code := sh.run(line)
-		if code != exitDone || want == "" && strings.Contains(errs, "warning") || !strings.Contains(errs, want) {
+		if code != exitDone || (want == "" && strings.Contains(errs, "warning")) || !strings.Contains(errs, want) {
 			t.Errorf("muster %s: %d %q, want %q", line, code, errs, want)
 		}
 	}

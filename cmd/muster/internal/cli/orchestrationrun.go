@@ -54,7 +54,7 @@ func hostSteps(prefix string, run runDocument) (steps []runStep) {
 		explained := false
 		for i, op := range h.Operations {
 			steps = append(steps, runStep{where, fmt.Sprintf("%d/%d %s", i+1, len(h.Operations), op.Title), op.Progress, run.UUID, h.CanonicalName})
-			explained = explained || op.State == h.State && op.Error+op.Reason != ""
+			explained = explained || (op.State == h.State && op.Error+op.Reason != "")
 		}
 		if h.Error+h.Reason != "" && !explained {
 			steps = append(steps, runStep{Where: where, Progress: h.Progress})

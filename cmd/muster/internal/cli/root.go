@@ -28,7 +28,7 @@ func Execute(ctx context.Context, root *cobra.Command) int {
 // refuseHelpOfProgram fails if a command that runs a program has printed its help instead, as for muster run web1 df -h.
 func refuseHelpOfProgram(cmd *cobra.Command) error {
 	f := cmd.Flags()
-	if f.Changed("help") && strings.Contains(cmd.Use, "ARGUMENT...") && (f.NArg() > 1 || f.NArg() == 1 && f.Changed("query")) {
+	if f.Changed("help") && strings.Contains(cmd.Use, "ARGUMENT...") && (f.NArg() > 1 || (f.NArg() == 1 && f.Changed("query"))) {
 		return usagef("nothing was run, since -h and --help ask for this help: write -- before the program")
 	}
 	return nil

@@ -149,7 +149,7 @@ func (s *session) confirmedSelector(action string, irreversible bool) (string, e
 		return "", err
 	case list.Total == 0:
 		return "", model.Errorf(model.NotFound, "no host matches %s", query)
-	case !list.BareWords && !irreversible || s.on("yes") || s.on("dry-run"):
+	case (!list.BareWords && !irreversible) || s.on("yes") || s.on("dry-run"):
 		return query, nil
 	}
 	ids := make([]string, len(list.Items))

@@ -153,7 +153,7 @@ func printExpansion(s *session, op client.Op) error {
 			return err
 		}
 		for key, value := range fields.Map() {
-			if list, ok := value.([]any); ok && len(list) == 0 || value == "" || value == false {
+			if list, ok := value.([]any); (ok && len(list) == 0) || value == "" || value == false {
 				fields.RemoveValueForKey(key)
 			}
 		}

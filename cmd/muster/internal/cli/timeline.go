@@ -35,7 +35,7 @@ func printTimeline(s *session, op client.Op) error {
 	printed := map[string]bool{}
 	for first := true; ; first = false {
 		entries, err := client.List[spec.TimelineEntry](s.ctx, s.cl, op)
-		if err != nil && (first || s.ctx.Err() == nil && !isPassing(err)) {
+		if err != nil && (first || (s.ctx.Err() == nil && !isPassing(err))) {
 			return err
 		}
 		if err := s.printEntries(entries, printed); err != nil || !s.on("follow") {
@@ -64,7 +64,7 @@ func (s *session) printEntries(entries []spec.TimelineEntry, printed map[string]
 			return err
 		}
 	}
-	if s.tabular() || len(docs) == 0 && s.on("follow") {
+	if s.tabular() || (len(docs) == 0 && s.on("follow")) {
 		return nil
 	}
 	return s.printList(docs, columns("TIME", "time", "KIND", "kind", "RESULT", "result", "USER", "actor", "MESSAGE", "message", "ROLLOUT", "rollout"))

@@ -62,7 +62,7 @@ func readDesigns(dir string) (out spec.Designs, err error) {
 		}
 		file := filepath.Join(root, path)
 		parts := strings.Split(filepath.ToSlash(file), "/")
-		if len(parts) < 4 || parts[len(parts)-3] != "views" || e.Name() != "map.js" && e.Name() != "reduce.js" {
+		if len(parts) < 4 || parts[len(parts)-3] != "views" || (e.Name() != "map.js" && e.Name() != "reduce.js") {
 			return nil
 		}
 		design := parts[len(parts)-4]

@@ -151,7 +151,7 @@ func (s *session) waitForRollout() error {
 		if more := end.Failed - len(end.Failures); more > 0 {
 			s.note("and %d more changes failed", more)
 		}
-		if end.Hosts > 1 || s.namedRollout && end.ID != "" {
+		if end.Hosts > 1 || (s.namedRollout && end.ID != "") {
 			s.note("%s", oneLine("rollout "+end.ID+": "+progressText(end.Rollout)))
 			s.noteNextSteps(end.Rollout)
 		}
@@ -207,7 +207,7 @@ func (s *session) paceWrites(org string, line *statusLine) func() error {
 		if model.CodeOf(err) == model.NotFound || model.CodeOf(err) == model.Forbidden { // rights in one environment do not show the default
 			err = nil
 		}
-		if err != nil || len(s.waves()) == 0 && cmp.Or(waves.Batch, model.BatchAll) == model.BatchAll {
+		if err != nil || (len(s.waves()) == 0 && cmp.Or(waves.Batch, model.BatchAll) == model.BatchAll) {
 			return err
 		}
 		limit := waves.MaxFailures

@@ -16,7 +16,7 @@ func TestPublicPortRefusesAdminPathsAndLeavesOthersUnchanged(t *testing.T) {
 		w := httptest.NewRecorder()
 		h := withoutAdminPaths(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { got = r.URL.EscapedPath() }))
 		h.ServeHTTP(w, httptest.NewRequest(http.MethodPut, path, nil))
-		if passes && (got != path || w.Code != http.StatusOK) || !passes && (got != "" || w.Code != http.StatusNotFound) {
+		if (passes && (got != path || w.Code != http.StatusOK)) || (!passes && (got != "" || w.Code != http.StatusNotFound)) {
 			t.Errorf("%s: the API got %q, status %d", path, got, w.Code)
 		}
 	}

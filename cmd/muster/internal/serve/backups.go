@@ -326,7 +326,7 @@ func (b *backups) prune(now time.Time) error {
 	file := newestFile(all)
 	var errs []error
 	for i, old := range all[:max(len(all)-1, 0)] {
-		switch expired := len(all)-i > max(b.keep, 1) || b.age > 0 && now.Sub(old.at) > b.age; {
+		switch expired := len(all)-i > max(b.keep, 1) || (b.age > 0 && now.Sub(old.at) > b.age); {
 		case !expired || old == file:
 		case old.isCheckpoint(): // renamed first, so that it is never seen incomplete
 			unfinished := filepath.Join(b.dir, b.tempPrefix()+strconv.FormatInt(old.at.UnixMilli(), 10))

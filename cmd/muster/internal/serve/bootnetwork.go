@@ -97,7 +97,7 @@ type bootISO struct {
 // handler serves /gpxe, and passes other requests on.
 func (b *bootISO) handler(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path != "/gpxe" || r.Method != http.MethodGet && r.Method != http.MethodHead {
+		if r.URL.Path != "/gpxe" || (r.Method != http.MethodGet && r.Method != http.MethodHead) {
 			next.ServeHTTP(w, r)
 			return
 		}

@@ -254,7 +254,7 @@ func (c *config) checkLogin() error {
 	wrong := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
 	if c.SMTP != "" {
 		u, err := url.Parse(c.SMTP)
-		if err != nil || u.Scheme != "smtp" && u.Scheme != "smtps" || u.Hostname() == "" || u.Port() == "" {
+		if err != nil || (u.Scheme != "smtp" && u.Scheme != "smtps") || u.Hostname() == "" || u.Port() == "" {
 			wrong("--smtp is not a mail server's address like smtp://user@mail.example.org:587, or smtps://user@mail.example.org:465 for TLS from the start")
 		} else if _, has := u.User.Password(); has {
 			wrong("--smtp holds a password: give it in a file, by --smtp-password-file")

@@ -215,7 +215,7 @@ func (d *dev) configs(nodes int, httpAddr string) ([]config, error) {
 	if err != nil {
 		return nil, err
 	}
-	if ip := net.ParseIP(host); host == "" || ip != nil && ip.IsUnspecified() {
+	if ip := net.ParseIP(host); host == "" || (ip != nil && ip.IsUnspecified()) {
 		host = loopback
 	}
 	file := filepath.Join(d.dir, "ports.json")
@@ -445,7 +445,7 @@ func agentProgram() string {
 // quoted returns s quoted for a POSIX shell, if necessary.
 func quoted(s string) string {
 	if !strings.ContainsFunc(s, func(r rune) bool {
-		return !strings.ContainsRune("/._-+:@%,=", r) && (r > unicode.MaxASCII || !unicode.IsLetter(r) && !unicode.IsDigit(r))
+		return !strings.ContainsRune("/._-+:@%,=", r) && (r > unicode.MaxASCII || (!unicode.IsLetter(r) && !unicode.IsDigit(r)))
 	}) {
 		return s
 	}

@@ -25,7 +25,7 @@ func TestLoginConfiguration(t *testing.T) {
 		{config{SMTP: "smtp://mail:25"}, "smtp-from"},
 	} {
 		err := errors.Join(c.cfg.checkWeb(), c.cfg.checkLogin())
-		if c.want == "" && err != nil || !strings.Contains(fmt.Sprint(err), c.want) || strings.Contains(fmt.Sprint(err), "secret") {
+		if (c.want == "" && err != nil) || !strings.Contains(fmt.Sprint(err), c.want) || strings.Contains(fmt.Sprint(err), "secret") {
 			t.Errorf("%+v: %v", c.cfg, err)
 		}
 	}
@@ -44,7 +44,7 @@ func TestOpenIDConfiguration(t *testing.T) {
 		{oidc{Register: true}, "", "need --oidc-issuer"},
 	} {
 		err := (&config{OIDC: c.o, PublicURL: c.public}).checkLogin()
-		if c.say == "" && err != nil || !strings.Contains(fmt.Sprint(err), c.say) {
+		if (c.say == "" && err != nil) || !strings.Contains(fmt.Sprint(err), c.say) {
 			t.Errorf("%+v: %v", c.o, err)
 		}
 	}
@@ -82,7 +82,7 @@ func TestProxyProtocol(t *testing.T) {
 			t.Fatal(err)
 		}
 		b, err := io.ReadAll(resp.Body)
-		if err != nil || want != "" && string(b) != want || want == "" && resp.StatusCode != 400 {
+		if err != nil || (want != "" && string(b) != want) || (want == "" && resp.StatusCode != 400) {
 			t.Errorf("with %s trusted: %d %s %v", proxies, resp.StatusCode, b, err)
 		}
 	}

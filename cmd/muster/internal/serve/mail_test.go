@@ -172,7 +172,7 @@ func TestMail(t *testing.T) {
 			p, trust := newFakeSMTP(t, c.server)
 			m := &mailServer{addr: p.ln.Addr().String(), user: "muster", password: func() string { return c.password }, from: "m@example.org", secure: c.server.direct, tls: trust}
 			err := m.Send(t.Context(), "anna@example.org", "Hello", "text")
-			if c.want == "" && err != nil || c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want)) {
+			if (c.want == "" && err != nil) || (c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want))) {
 				t.Errorf("%v, want %q", err, c.want)
 			}
 			if err != nil && (strings.Contains(err.Error(), "word") || strings.Contains(err.Error(), c.password)) {
@@ -207,7 +207,7 @@ func TestMailNeverSendsThePasswordInClear(t *testing.T) {
 		for _, mechanism := range []string{"PLAIN", "LOGIN"} {
 			a := &mailLogin{host: "mail.example.org", user: "muster", password: "word"}
 			_, first, err := a.Start(&smtp.ServerInfo{Name: c.name, TLS: c.tls, Auth: []string{mechanism}})
-			if c.want == "" && err != nil || c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want) || len(first) > 0) {
+			if (c.want == "" && err != nil) || (c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want) || len(first) > 0)) {
 				t.Errorf("%s, %+v: %q, %v", mechanism, c, first, err)
 			}
 		}

@@ -18,7 +18,7 @@ func isLoopback(addr string) bool {
 		return false
 	}
 	ip := net.ParseIP(host)
-	return host == "localhost" || ip != nil && ip.IsLoopback()
+	return host == "localhost" || (ip != nil && ip.IsLoopback())
 }
 
 // serveProfiles serves the runtime's profiles at addr until stop is called; with "" it does nothing.

@@ -59,7 +59,7 @@ func TestFrequentElectionsAreReported(t *testing.T) {
 		want              bool
 	}{{45, 3, true}, {4, 3, true}, {3, 3, false}, {5, 5, false}, {6, 5, true}} { // a restart of each node is no reason
 		got := electionWarning(&cluster.Status{Elections: c.elections, Voters: c.voters}, 1)
-		if (got != "") != c.want || c.want && !strings.Contains(got, "--raft-multiplier") {
+		if (got != "") != c.want || (c.want && !strings.Contains(got, "--raft-multiplier")) {
 			t.Errorf("%d elections of %d voters: %q", c.elections, c.voters, got)
 		}
 	}

@@ -19,7 +19,7 @@ func withWeb(rest http.Handler, dir string) http.Handler {
 		reads := r.Method == http.MethodGet || r.Method == http.MethodHead
 		isClient := !strings.Contains(r.Header.Get("Accept"), "text/html") && first != "ui" && hasCredentials(r)
 		forRest := isClient || slices.Contains([]string{"api", "debug", "livez", "readyz", "leaderz"}, first)
-		if !reads || forRest && r.URL.Path != "/api/docs" {
+		if !reads || (forRest && r.URL.Path != "/api/docs") {
 			rest.ServeHTTP(w, r)
 			return
 		}

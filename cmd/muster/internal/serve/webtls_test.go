@@ -137,7 +137,7 @@ func TestCertificateOutsideItsValidityDoesNotReplaceValidOne(t *testing.T) {
 		now = now.Add(after)
 		pair, _ := p.certificate(nil)
 		got := strings.Join(p.warnings(), "\n")
-		if pair.Leaf.Subject.CommonName != name || !p.expires().Equal(end) || !strings.Contains(got, warning) || warning == "" && got != "" {
+		if pair.Leaf.Subject.CommonName != name || !p.expires().Equal(end) || !strings.Contains(got, warning) || (warning == "" && got != "") {
 			t.Errorf("want %s and %q, got %s until %s and %q", name, warning, pair.Leaf.Subject, p.expires(), got)
 		}
 	}
