@@ -448,10 +448,10 @@ func TestSharedResourceHasMarkAndRestartsOfEachApplication(t *testing.T) {
 func TestBusTestDoesNotWaitForBackOff(t *testing.T) {
 	t.Parallel()
 	withEnforcement(t, func(s *enforcing) {
-		begun := time.Now()
+		start := time.Now()
 		s.agent.link.setFailure(errFake)
-		if err := s.agent.askBus(s.t.Context(), time.Minute); err == nil || time.Since(begun) > reachRepeat {
-			s.t.Errorf("%v after %s of virtual time", err, time.Since(begun))
+		if err := s.agent.askBus(s.t.Context(), time.Minute); err == nil || time.Since(start) > reachRepeat {
+			s.t.Errorf("%v after %s of virtual time", err, time.Since(start))
 		}
 	})
 }

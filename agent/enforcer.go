@@ -177,19 +177,19 @@ func (e *enforcer) annotate(alert *wire.Alert) {
 		alert.Correction.Error = o.reason
 		return
 	}
-	was, ok := e.stored.Attempts[key]
+	old, ok := e.stored.Attempts[key]
 	if !ok {
 		return
 	}
-	if !was.CalmSince.IsZero() && now.Sub(was.CalmSince) >= calmPeriod && now.After(was.Next) {
+	if !old.CalmSince.IsZero() && now.Sub(old.CalmSince) >= calmPeriod && now.After(old.Next) {
 		delete(e.stored.Attempts, key) // the stored record has expired, too
 		return
 	}
-	is := was
+	is := old
 	is.Applied = false
 	if alert.Compliant {
-		if was.Applied {
-			alert.Correction.Attempts = was.Count
+		if old.Applied {
+			alert.Correction.Attempts = old.Count
 		}
 		if is.CalmSince.IsZero() {
 			is.CalmSince = now
@@ -201,7 +201,7 @@ func (e *enforcer) annotate(alert *wire.Alert) {
 			alert.Correction = wire.Correction{Attempts: is.Count, Error: is.Error, GaveUp: gaveUp}
 		}
 	}
-	if is != was {
+	if is != old {
 		e.stored.Attempts[key] = is
 		_ = e.save() // the count is on disk already
 	}
@@ -367,9 +367,9 @@ func (e *enforcer) begin(r repair) (end func(changed bool, err error)) {
 	if r.trial != nil {
 		trial = r.trial.ID
 	}
-	was := e.stored.Attempts[key]
-	wait := min(e.rules[key].Wait<<min(was.Count, 16), maxAttemptWait)
-	e.stored.Attempts[key] = attempts{Count: was.Count + 1, Next: e.a.clock.now().Add(wait), Applied: true, Trial: trial}
+	previous := e.stored.Attempts[key]
+	wait := min(e.rules[key].Wait<<min(previous.Count, 16), maxAttemptWait)
+	e.stored.Attempts[key] = attempts{Count: previous.Count + 1, Next: e.a.clock.now().Add(wait), Applied: true, Trial: trial}
 	before := maps.Clone(e.stored.Restarts)
 	for _, service := range r.restarts {
 		e.stored.Restarts[service] = restart{Due: true, Trial: trial}
@@ -385,14 +385,14 @@ func (e *enforcer) begin(r repair) (end func(changed bool, err error)) {
 	}
 	if e.save() != nil {
 		cancelRestarts()
-		e.stored.Attempts[key] = was
+		e.stored.Attempts[key] = previous
 		e.notBefore = time.Now().Add(writeRetryMax)
 		return nil
 	}
 	return func(changed bool, err error) {
 		e.mu.Lock()
 		defer e.mu.Unlock()
-		at := attempts{Count: was.Count + 1, Next: e.a.clock.now().Add(wait), Applied: err == nil, Trial: trial}
+		at := attempts{Count: previous.Count + 1, Next: e.a.clock.now().Add(wait), Applied: err == nil, Trial: trial}
 		if err != nil {
 			at.Error = fmt.Sprintf("%.4000s", err)
 		}

@@ -45,10 +45,10 @@ func withFakePatcher(t *testing.T, f func(s *testAgent, p *FakePatcher)) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestAgent(t)
 		p := &FakePatcher{}
-		began := time.Now()
+		started := time.Now()
 		s.patcher = p
 		s.access.Allow = allow.List{allow.Patch}
-		s.boot = func() (string, time.Duration) { return string('a' + p.boots.Load()), time.Since(began) }
+		s.boot = func() (string, time.Duration) { return string('a' + p.boots.Load()), time.Since(started) }
 		s.start()
 		f(s, p)
 	})

@@ -59,16 +59,16 @@ func (a *Agent) hasNewCheck(s wire.Step) bool {
 	if s.Collection != collection.Commands || s.Verb != wire.VerbApply {
 		return false
 	}
-	var was, is collection.Command
+	var old, is collection.Command
 	if json.Unmarshal(s.Want, &is) != nil { // it has secrets
 		return true
 	}
 	applied := a.store.want(s.Collection, s.Resource)
-	_ = json.Unmarshal(applied, &was) // nil if it is new
+	_ = json.Unmarshal(applied, &old) // nil if it is new
 	_, secrets := collection.CutSecrets(applied)
-	was.Undo = is.Undo
-	was.Interval = is.Interval
-	return is.Check != "" && (len(secrets.Attributes) > 0 || !reflect.DeepEqual(was, is))
+	old.Undo = is.Undo
+	old.Interval = is.Interval
+	return is.Check != "" && (len(secrets.Attributes) > 0 || !reflect.DeepEqual(old, is))
 }
 
 // briefValue leaves a long value out. The orchestrator could not mask a secret that was cut.

@@ -416,12 +416,12 @@ func (w *watch) startWatcher(ctx context.Context, watcher resource.Watcher, ids 
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		for wait := watchRetryMin; ; wait = min(2*wait, watchRetryMax) {
-			begun := time.Now()
+			start := time.Now()
 			err := w.watchOnce(ctx, watcher, ids)
 			if ctx.Err() != nil || errors.Is(err, resource.ErrUnavailable) {
 				return
 			}
-			if time.Since(begun) > watchRetryMax {
+			if time.Since(start) > watchRetryMax {
 				wait = watchRetryMin
 			}
 			w.a.log.Warn("the event source of a collection failed; resources are still checked by timer", "collection", w.c.Name(), "error", loggable(err), "retryIn", wait)

@@ -25,7 +25,7 @@ func (c *call) awaitRollout(id string, index uint64) {
 	defer cancel()
 	epoch := view.Epoch()
 	for {
-		began := time.Now()
+		start := time.Now()
 		ws := state.NewWatchSet()
 		watched := c.srv.cfg.Store.Local().Watched(ws)
 		if watched.Epoch() != epoch || c.caller.checkStillValid(watched) != nil {
@@ -50,7 +50,7 @@ func (c *call) awaitRollout(id string, index uint64) {
 			continue // read the final progress
 		}
 		select {
-		case <-time.After(min(max(rolloutPause(s.Pending), 4*time.Since(began)), time.Second)):
+		case <-time.After(min(max(rolloutPause(s.Pending), 4*time.Since(start)), time.Second)):
 		case <-ctx.Done():
 		}
 	}

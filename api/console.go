@@ -217,9 +217,9 @@ func keepOpen(ctx context.Context, socket *websocket.Conn) {
 
 // waitForRevocation returns true once the caller may no longer see the screen of a machine, and false when ctx ends.
 func (c *call) waitForRevocation(ctx context.Context, first *state.View, instanceID string) bool {
-	for began := time.Now(); ctx.Err() == nil; {
+	for start := time.Now(); ctx.Err() == nil; {
 		ws := state.NewWatchSet()
-		view := c.srv.cfg.Store.Local().WithTime(first.Now().Add(time.Since(began))).Watched(ws)
+		view := c.srv.cfg.Store.Local().WithTime(first.Now().Add(time.Since(start))).Watched(ws)
 		at, err := c.scope(view)
 		if err != nil || c.caller.checkStillValid(view) != nil || gate.CheckSession(view, at.host, c.caller.jobActor()) != nil {
 			return true

@@ -71,24 +71,24 @@ func (c *call) checkConditions(tx *state.Tx) error {
 		queries = append(queries, url.Values{"contents": {"true"}}, url.Values{"contents": {"true"}, "obfuscate": {"true"}})
 	}
 	for _, query := range queries {
-		got := *c
-		got.route = route
-		got.endpoint = end
-		got.params = params
-		got.query = query
-		got.body = nil
-		at, err := got.scope(tx)
+		result := *c
+		result.route = route
+		result.endpoint = end
+		result.params = params
+		result.query = query
+		result.body = nil
+		at, err := result.scope(tx)
 		if err != nil {
 			return err
 		}
-		value, err := end.read(&got, tx, at)
+		value, err := end.read(&result, tx, at)
 		if len(want) == 0 && model.CodeOf(err) == model.NotFound {
 			return nil
 		}
 		if err != nil {
 			return err
 		}
-		response, err := got.encode(value)
+		response, err := result.encode(value)
 		if err != nil {
 			return err
 		}

@@ -250,8 +250,8 @@ func (c *call) endComputation() {
 	if c.computing == nil {
 		return
 	}
-	if took := time.Since(c.computed); took > shortComputation {
-		time.AfterFunc(took, c.computing)
+	if elapsed := time.Since(c.computed); elapsed > shortComputation {
+		time.AfterFunc(elapsed, c.computing)
 	} else {
 		c.computing()
 	}

@@ -210,7 +210,7 @@ func TestErrorsAreDelayedForACallerWhoCausesMany(t *testing.T) {
 	t.Parallel()
 	few := newSite(t).limited(func(l *limits.Limits) { l.ErrorsPerSecond = 0.5 })
 	poll.Until(t, "a delayed error", func() bool {
-		began := time.Now()
-		return few.raw("GET", "/organizations/none", "").status == http.StatusNotFound && time.Since(began) >= time.Second
+		start := time.Now()
+		return few.raw("GET", "/organizations/none", "").status == http.StatusNotFound && time.Since(start) >= time.Second
 	})
 }

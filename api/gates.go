@@ -134,11 +134,11 @@ func (c *call) noteClearance(req gate.Request, v gate.Verdict) {
 // checkGateRights returns Forbidden unless the caller administers the environments whose gates a write changes or passes in an emergency.
 func (c *call) checkGateRights(tx *state.Tx, at scope, v gate.Verdict) error {
 	for _, e := range state.Changed[model.EnvironmentRow](tx) {
-		var was model.Gates
+		var old model.Gates
 		if e.Old != nil {
-			was = e.Old.Gates
+			old = e.Old.Gates
 		}
-		if e.New != nil && !c.endpoint.copies && e.New.Gates.String() != was.String() && !at.grants.role(e.New.ID, "").May(auth.Manage) {
+		if e.New != nil && !c.endpoint.copies && e.New.Gates.String() != old.String() && !at.grants.role(e.New.ID, "").May(auth.Manage) {
 			return model.Errorf(model.Forbidden, "only an administrator of environment %q may change its gates", e.New.Name)
 		}
 	}

@@ -137,14 +137,14 @@ func pullFromLibrary(c *call, tx *state.Tx, at scope, pull spec.Pull) (any, erro
 	if err != nil {
 		return nil, err
 	}
-	was, err := purchased(tx, at, row)
-	if err != nil || (!was.Edited && !was.CanPull) {
-		return was, err
+	old, err := purchased(tx, at, row)
+	if err != nil || (!old.Edited && !old.CanPull) {
+		return old, err
 	}
-	if was.Edited && !pull.ForceUpdate {
+	if old.Edited && !pull.ForceUpdate {
 		return nil, model.Errorf(model.Conflict, "application %q was edited, and an update would overwrite that: move the edits into settings, or give --force (forceUpdate)", row.Name)
 	}
-	app, _ := library.Get(was.Library) // purchased has found it
+	app, _ := library.Get(old.Library) // purchased has found it
 	doc, err := app.Document()
 	if err != nil {
 		return nil, err

@@ -49,12 +49,12 @@ func TestManyPreviewsTakeLittleMemory(t *testing.T) {
 	}
 	most := uint64(0)
 	for range 20 {
-		began := time.Now()
+		start := time.Now()
 		if a := s.raw("POST", "/organizations/quiet/environments/Dev/hosts/web1/_preview", `{"template": "x"}`); a.status != http.StatusOK || a.body != "x" {
 			t.Fatalf("the quiet organization's preview: %d %s", a.status, a.body)
 		}
-		if took := time.Since(began); took > 10*time.Second {
-			t.Errorf("the quiet organization's preview took %s", took)
+		if elapsed := time.Since(start); elapsed > 10*time.Second {
+			t.Errorf("the quiet organization's preview took %s", elapsed)
 		}
 		runtime.ReadMemStats(&m)
 		most = max(most, m.HeapAlloc)

@@ -27,13 +27,13 @@ func TestPlanIDLocatesTheHostsThatDiffer(t *testing.T) {
 		{0, 0, 1, 0, 0, true}, {1, 1, 0, 0, 0, true}, {1, 0, 0, 1, 0, true}, {3, 2, 1, 0, 1, true}, {16, 16, 0, 0, 0, true}, {14, 11, 2, 0, 0, true},
 		{2000, 1, 0, 0, 0, true}, {2000, 8, 0, 0, 0, true}, {2000, 2, 2, 2, 2, true}, {2000, 9, 0, 0, 0, false}, {17, 17, 0, 0, 0, false},
 	} {
-		was := numberedDigests(c.hosts)
-		id, ok := parsePlanID(key.id(was).String())
+		old := numberedDigests(c.hosts)
+		id, ok := parsePlanID(key.id(old).String())
 		if !ok {
-			t.Fatalf("%+v: %s does not parse", c, key.id(was))
+			t.Fatalf("%+v: %s does not parse", c, key.id(old))
 		}
-		is := maps.Clone(was)
-		names := slices.Sorted(maps.Keys(was))
+		is := maps.Clone(old)
+		names := slices.Sorted(maps.Keys(old))
 		want := slices.Clone(names[:c.edited+c.removed])
 		for _, host := range names[:c.edited] {
 			is[host] = "edited"

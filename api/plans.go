@@ -130,9 +130,9 @@ func oldVersions[T any](changes []state.RowChange[T], object func(*T) model.Obje
 func (c *call) planID(tx *state.Tx, at scope) (string, error) {
 	ctx, cancel := context.WithTimeout(c.req.Context(), c.srv.cfg.Timeout/3) // the write needs this time again, besides its own
 	defer cancel()
-	began := time.Now()
+	start := time.Now()
 	p, err := c.planOf(ctx, tx, at)
-	if time.Since(began) > time.Second && c.req.Context().Err() == nil {
+	if time.Since(start) > time.Second && c.req.Context().Err() == nil {
 		c.setTimeout(c.srv.cfg.Timeout) // the id does not reduce the time for the rest of the plan
 	}
 	switch given := c.query.Has(spec.ParamPlan); {

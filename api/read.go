@@ -111,10 +111,10 @@ func isMissing(err error) bool { return errors.As(err, new(missingError)) }
 // waitForNewer returns a response once the data that it shows has changed since index, at the latest after c.wait. Changes that the caller
 // cannot see do not end the wait. If-None-Match says what the caller has already.
 func (c *call) waitForNewer(view *state.View, index uint64) (reply, error) {
-	began := time.Now()
+	start := time.Now()
 	first := view
 	// The leader's time is estimated with this node's clock.
-	now := func() *state.View { return c.srv.cfg.Store.Local().WithTime(first.Now().Add(time.Since(began))) }
+	now := func() *state.View { return c.srv.cfg.Store.Local().WithTime(first.Now().Add(time.Since(start))) }
 	ctx, cancel := c.waitContext(view, c.wait)
 	defer cancel()
 	ws := state.NewWatchSetSince(index)

@@ -98,8 +98,8 @@ func TestSlowHeader(t *testing.T) {
 		c := servePipes(t).dial()
 		defer c.Close()                               //nolint:errcheck // a test's
 		go func() { _, _ = io.Copy(io.Discard, c) }() // the response is ignored, but must be read, since the pipe has no buffer
-		if took := drip(c, "GET /api/organizations/ HTTP/1.1\r\nX-A: "+strings.Repeat("a", 1000), 1, time.Second); took > 15*time.Second {
-			t.Errorf("the server listened for %s", took)
+		if elapsed := drip(c, "GET /api/organizations/ HTTP/1.1\r\nX-A: "+strings.Repeat("a", 1000), 1, time.Second); elapsed > 15*time.Second {
+			t.Errorf("the server listened for %s", elapsed)
 		}
 	})
 }
@@ -128,8 +128,8 @@ func TestSlowBody(t *testing.T) {
 		if _, err := in.ReadByte(); err == nil || time.Since(start) > 20*time.Second {
 			t.Errorf("the connection lives on after %s", time.Since(start))
 		}
-		if took := <-sent; took > 20*time.Second {
-			t.Errorf("the server listened for %s", took)
+		if elapsed := <-sent; elapsed > 20*time.Second {
+			t.Errorf("the server listened for %s", elapsed)
 		}
 	})
 }
@@ -151,8 +151,8 @@ func TestSlowButSteadyBody(t *testing.T) {
 		if err != nil || resp.StatusCode != http.StatusCreated {
 			t.Errorf("%d %s %v", resp.StatusCode, b, err)
 		}
-		if took := <-took; took < time.Minute {
-			t.Errorf("it took %s: the test is too fast to be useful", took)
+		if elapsed := <-took; elapsed < time.Minute {
+			t.Errorf("it took %s: the test is too fast to be useful", elapsed)
 		}
 	})
 }

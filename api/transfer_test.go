@@ -126,14 +126,14 @@ func TestExportImportExport(t *testing.T) {
 		result.Imported["host"] != 200 || result.Imported["context"] != 200 || result.Imported["environment"] != 2 {
 		t.Fatalf("import: %d %s", a.status, a.body)
 	}
-	names, was := files(t, file)
+	names, old := files(t, file)
 	again, is := files(t, to.export("acme", `{"passphrase": "`+passphrase+`"}`))
 	if len(names) < 600 || !slices.Equal(names, again) {
 		t.Fatalf("%d files, then %d: %v", len(names), len(again), again)
 	}
 	for _, name := range names {
-		if was[name] != is[name] {
-			t.Errorf("%s was\n%s\nand is\n%s", name, was[name], is[name])
+		if old[name] != is[name] {
+			t.Errorf("%s was\n%s\nand is\n%s", name, old[name], is[name])
 		}
 	}
 	fromRows := from.countRows()

@@ -20,7 +20,7 @@ func TestMemberVotesAfterStabilization(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	begun := time.Now()
+	start := time.Now()
 	if _, err := open(t, cluster.Config{Name: "late", DataDir: filepath.Join(t.TempDir(), "data"), Bootstrap: cluster.Bootstrap{Token: token}}); err != nil {
 		t.Fatal(err)
 	}
@@ -33,8 +33,8 @@ func TestMemberVotesAfterStabilization(t *testing.T) {
 		listens = listens || (s.Members[0].Name == "late" && !s.Members[0].Voter && s.Members[0].Applied > 0)
 		return s.Voters == 2
 	})
-	if took := time.Since(begun); took < stable || !listens {
-		t.Errorf("it votes after %s (it was seen without a vote, but with the state: %v), expected no less than %s", took, listens, stable)
+	if elapsed := time.Since(start); elapsed < stable || !listens {
+		t.Errorf("it votes after %s (it was seen without a vote, but with the state: %v), expected no less than %s", elapsed, listens, stable)
 	}
 }
 

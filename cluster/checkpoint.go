@@ -110,8 +110,8 @@ func (n *Node) streamCheckpoint(dir string) (io.ReadCloser, int64, error) {
 	}
 	t := &n.transfers
 	t.running.Add(1)
-	began := time.Now()
-	ended := func() { time.AfterFunc(max(catchUpTime, time.Since(began)), func() { t.running.Add(-1) }) }
+	start := time.Now()
+	ended := func() { time.AfterFunc(max(catchUpTime, time.Since(start)), func() { t.running.Add(-1) }) }
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.dir != dir {

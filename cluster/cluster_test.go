@@ -245,18 +245,18 @@ func TestDutiesAreFenced(t *testing.T) {
 	}
 	// The duty may check just before its term ends, and its commit may reach the log when its node leads again.
 	// The state machine must then refuse it.
-	was := cluster.NodeOf(first)
-	if err := c.Leader().TransferLeadership(t.Context(), was.Name()); err != nil {
+	old := cluster.NodeOf(first)
+	if err := c.Leader().TransferLeadership(t.Context(), old.Name()); err != nil {
 		t.Fatal(err)
 	}
-	poll.Until(t, "the first leader to lead again", func() bool { return c.Leader() == was })
+	poll.Until(t, "the first leader to lead again", func() bool { return c.Leader() == old })
 	undo := cluster.Resume(first)
 	err := first.Update(t.Context(), increment("x"))
 	undo()
 	if !errors.Is(err, state.ErrFenced) {
 		t.Errorf("a duty of an earlier term wrote in a later term of its node: %v", err)
 	}
-	if v, err := was.View(t.Context()); err != nil || count(v, "x") != 2 {
+	if v, err := old.View(t.Context()); err != nil || count(v, "x") != 2 {
 		t.Errorf("x is %d, %v", count(v, "x"), err)
 	}
 }

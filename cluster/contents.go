@@ -18,22 +18,22 @@ const (
 // collectContents is a duty that deletes contents which no row refers to.
 func (n *Node) collectContents(ctx context.Context, lead *Lead) error {
 	local := n.Local()
-	every := n.cfg.Timing.Collect
-	rest := max(state.NextCollection(local).Sub(local.Now()), min(collectFirst, every))
-	for pause(ctx, min(rest, collectLatest*every)) {
+	interval := n.cfg.Timing.Collect
+	rest := max(state.NextCollection(local).Sub(local.Now()), min(collectFirst, interval))
+	for pause(ctx, min(rest, collectLatest*interval)) {
 		view, err := lead.View(ctx)
 		if err != nil {
 			return err
 		}
-		began := time.Now()
-		got, err := state.CollectContents(ctx, lead, view, n.cfg.Timing.ContentAge)
+		start := time.Now()
+		result, err := state.CollectContents(ctx, lead, view, n.cfg.Timing.ContentAge)
 		if err != nil {
 			return err
 		}
-		took := time.Since(began)
-		n.log.Info("swept contents", "took", took.Round(time.Millisecond).String(), "deleted", got.Deleted)
-		rest = min(max(collectRest*took, every), collectLatest*every)
-		if took < collectRemembers {
+		elapsed := time.Since(start)
+		n.log.Info("swept contents", "took", elapsed.Round(time.Millisecond).String(), "deleted", result.Deleted)
+		rest = min(max(collectRest*elapsed, interval), collectLatest*interval)
+		if elapsed < collectRemembers {
 			continue
 		}
 		if err := lead.Update(ctx, func(tx *state.Tx) error { return state.PutNextCollection(tx, tx.Now().Add(rest)) }); err != nil {

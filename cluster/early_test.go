@@ -33,11 +33,11 @@ func TestStatusCountsElectionsOfAllLeaders(t *testing.T) {
 	t.Parallel()
 	c := clustertest.New(t, 3, clustertest.StableLeader())
 	for range 4 {
-		was := c.LeaderIndex()
-		if err := c.Node(was).TransferLeadership(t.Context(), ""); err != nil {
+		old := c.LeaderIndex()
+		if err := c.Node(old).TransferLeadership(t.Context(), ""); err != nil {
 			t.Fatal(err)
 		}
-		poll.Until(t, "the next leader", func() bool { return c.LeaderIndex() != was })
+		poll.Until(t, "the next leader", func() bool { return c.LeaderIndex() != old })
 	}
 	c.Kill(c.LeaderIndex())
 	poll.Until(t, "5 elections in the status of each node", func() bool {

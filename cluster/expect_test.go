@@ -164,10 +164,10 @@ func TestMissingKeyIsAnErrorOnlyIfItStaysMissing(t *testing.T) {
 	if err := os.Remove(cluster.ClusterKeyPath(c.DataDir(0))); err != nil {
 		t.Fatal(err)
 	}
-	began := time.Now()
+	start := time.Now()
 	c.Restart(0)
 	logs.await(t, "level=ERROR", "cannot read all of its state")
-	if d := time.Since(began); d < 5*time.Second {
+	if d := time.Since(start); d < 5*time.Second {
 		t.Errorf("the error was logged after %s", d)
 	}
 }

@@ -18,26 +18,26 @@ func TestFirstEpochUsesNodeClock(t *testing.T) {
 	c := clustertest.New(t, 1, clustertest.WithConfig(func(_ int, cfg *cluster.Config) {
 		cfg.Now = func() time.Time { return time.Now().Add(-behind) }
 	}))
-	began := time.UnixMilli(int64(c.Node(0).Store().Epoch()))
-	if began.Before(before.Truncate(time.Millisecond)) || began.After(time.Now().Add(-behind)) {
-		t.Errorf("the epoch began at %s by a clock that says %s", began, before)
+	start := time.UnixMilli(int64(c.Node(0).Store().Epoch()))
+	if start.Before(before.Truncate(time.Millisecond)) || start.After(time.Now().Add(-behind)) {
+		t.Errorf("the epoch began at %s by a clock that says %s", start, before)
 	}
 }
 
 func TestLeaderHandsOverWhenTermCannotBeOpened(t *testing.T) {
 	t.Parallel()
 	c := clustertest.New(t, 3, clustertest.StableLeader())
-	was := c.LeaderIndex()
+	old := c.LeaderIndex()
 	tries := 0
-	opened := cluster.OpenTermWithRetry(t.Context(), c.Node(was), func(try int) error {
+	opened := cluster.OpenTermWithRetry(t.Context(), c.Node(old), func(try int) error {
 		tries = try
 		return errors.New("refused by the test")
 	})
 	if opened || tries < cluster.OpenTries {
 		t.Errorf("after %d tries: opened %t", tries, opened)
 	}
-	poll.Until(t, "another leader", func() bool { i := c.LeaderIndex(); return i >= 0 && i != was })
-	if err := c.Node(was).Update(t.Context(), put("x", 1)); err != nil {
+	poll.Until(t, "another leader", func() bool { i := c.LeaderIndex(); return i >= 0 && i != old })
+	if err := c.Node(old).Update(t.Context(), put("x", 1)); err != nil {
 		t.Error(err)
 	}
 }

@@ -245,7 +245,7 @@ func TestLinearizableUnderFaults(t *testing.T) {
 // runRounds runs at least a number of rounds, for at least a time. Each round uses a new cluster, whose clocks differ by
 // minutes. The rounds alternate between the log stores.
 func runRounds(t *testing.T, rounds int, atLeast time.Duration) {
-	for next, began := seeds(t), time.Now(); rounds > 0 || time.Since(began) < atLeast; rounds-- {
+	for next, start := seeds(t), time.Now(); rounds > 0 || time.Since(start) < atLeast; rounds-- {
 		seed, more := next()
 		if !more {
 			return

@@ -103,10 +103,10 @@ func TestLeadershipIsNotTransferredToDeadMember(t *testing.T) {
 		if err := c.Leader().TransferLeadership(t.Context(), name); model.CodeOf(err) != model.Conflict || !strings.Contains(err.Error(), name+" does not answer") {
 			t.Errorf("to the dead member: %v", err)
 		}
-		was := c.Leader()
-		if err := was.TransferLeadership(t.Context(), ""); err != nil {
+		old := c.Leader()
+		if err := old.TransferLeadership(t.Context(), ""); err != nil {
 			t.Errorf("to any member: %v", err)
 		}
-		poll.Until(t, "the other leader", func() bool { return c.Leader() != was })
+		poll.Until(t, "the other leader", func() bool { return c.Leader() != old })
 	}
 }

@@ -80,8 +80,8 @@ func TestQueryLeaderDuringElection(t *testing.T) {
 	t.Parallel()
 	a := &queryHandler{err: map[string]error{}, gate: map[string]chan struct{}{}, asked: make(chan string, 100)}
 	c := clustertest.New(t, 3, clustertest.WithConfig(a.config))
-	was := c.LeaderIndex()
-	name := c.Node(was).Name()
+	old := c.LeaderIndex()
+	name := c.Node(old).Name()
 	a.mu.Lock()
 	a.gate[name] = make(chan struct{})
 	a.mu.Unlock()
@@ -102,7 +102,7 @@ func TestQueryLeaderDuringElection(t *testing.T) {
 			break
 		}
 	}
-	c.Kill(was)
+	c.Kill(old)
 	select {
 	case r := <-done:
 		if want := c.Leader().Name() + " what?"; r.err != nil || string(r.answer) != want {

@@ -78,14 +78,14 @@ func (q *commitQueue) submit(ctx context.Context, data []byte) (state.Result, er
 	go func() {
 		defer l.inFlight.Release(weight)
 		e := fsm.Entry{Kind: fsm.KindCommit, Time: q.now(), Commit: data}
-		began := time.Now()
+		start := time.Now()
 		f := q.raft.Apply(e.Encode(make([]byte, 0, size+32)), 0)
 		if err := f.Error(); err != nil {
 			done <- outcome{err: classify(err)}
 			return
 		}
 		if q.observer != nil {
-			q.observer.Committed(time.Since(began))
+			q.observer.Committed(time.Since(start))
 		}
 		result, err := resultOf(f.Response())
 		done <- outcome{result, err}

@@ -216,12 +216,12 @@ func (d *Dispatcher) runQueueCleanup(ctx context.Context) error {
 	var known map[string]bool
 	for {
 		ws := state.NewWatchSet()
-		began := time.Now()
+		start := time.Now()
 		current := map[string]bool{}
 		for _, id := range state.Keys[model.Agent](d.cfg.Store.Local().Watched(ws), model.AllAgents) {
 			current[id] = true
 		}
-		took := time.Since(began)
+		elapsed := time.Since(start)
 		for id := range known {
 			if !current[id] {
 				d.presence.forget(id)
@@ -234,7 +234,7 @@ func (d *Dispatcher) runQueueCleanup(ctx context.Context) error {
 		if ws.Wait(ctx) != nil {
 			return nil
 		}
-		sleep(ctx, min(10*pauseFactor*took, maxPause)) // each enrollment ends the wait
+		sleep(ctx, min(10*pauseFactor*elapsed, maxPause)) // each enrollment ends the wait
 	}
 }
 

@@ -189,14 +189,14 @@ func (d *Dispatcher) runOffers(ctx context.Context) error {
 	attempts := map[string]attempt{} // by id
 	for ctx.Err() == nil {
 		ws := state.NewWatchSet()
-		began := time.Now()
+		start := time.Now()
 		var next time.Time
 		attempts, next = d.offerDue(ctx, d.cfg.Store.Local().Watched(ws), attempts)
-		took := time.Since(began)
+		elapsed := time.Since(start)
 		wait, cancel := context.WithDeadline(ctx, next)
 		_ = ws.Wait(wait) // the deadline is the next round
 		cancel()
-		sleep(ctx, min(pauseFactor*took, maxPause/10))
+		sleep(ctx, min(pauseFactor*elapsed, maxPause/10))
 	}
 	return nil
 }

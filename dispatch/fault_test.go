@@ -76,14 +76,14 @@ func TestHangingHubDelaysNoOrders(t *testing.T) {
 		for _, a := range agents[:5] {
 			r.queueChange(a, 1)
 		}
-		began := time.Now()
+		start := time.Now()
 		for i, a := range agents[:5] {
 			a.nextOrder(queues[i])
 		}
 		r.queueChange(agents[5], 1) // while the hub delays others
 		agents[5].nextOrder(queues[5])
-		if took := time.Since(began); took > 4*time.Second {
-			t.Errorf("with a hanging hub the orders took %s", took)
+		if elapsed := time.Since(start); elapsed > 4*time.Second {
+			t.Errorf("with a hanging hub the orders took %s", elapsed)
 		}
 	})
 }
@@ -189,7 +189,7 @@ func TestReplyIsRetriedWhenStoreFails(t *testing.T) {
 			s, ds := a.connect()
 			id := r.queueChange(a, 1)
 			o, _ := a.nextOrder(ds)
-			began := time.Now()
+			start := time.Now()
 			f.fail.Store(&failure)
 			f.tries.Store(0)
 			reply := oneStep(o.ID, 1, wire.StepResult{Status: wire.StatusOK})
@@ -198,9 +198,9 @@ func TestReplyIsRetriedWhenStoreFails(t *testing.T) {
 			if !errors.Is(failure, state.ErrFenced) { // a fenced leader stops, so it needs no pause
 				<-time.After(300 * time.Millisecond)
 				n := f.tries.Load()
-				took := time.Since(began)
-				if n > 20+int64(2*took/time.Second) { // other duties write too
-					t.Errorf("%d tries in %s", n, took)
+				elapsed := time.Since(start)
+				if n > 20+int64(2*elapsed/time.Second) { // other duties write too
+					t.Errorf("%d tries in %s", n, elapsed)
 				}
 			}
 			f.fail.Store(nil)

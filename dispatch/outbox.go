@@ -60,7 +60,7 @@ func (d *Dispatcher) runOutbox(ctx context.Context) error {
 		start := time.Now()
 		view := d.cfg.Store.Local().Watched(ws)
 		hosts := slices.DeleteFunc(d.hostsWithoutOrder(view), func(h string) bool { return time.Now().Before(o.retryHostAt[h]) })
-		took := time.Since(start)
+		elapsed := time.Since(start)
 		wrote, err := o.createOrders(ctx, hosts)
 		if err != nil {
 			if ctx.Err() != nil {
@@ -81,7 +81,7 @@ func (d *Dispatcher) runOutbox(ctx context.Context) error {
 		if err := d.waitForWork(ctx, ws, next); err != nil {
 			return nil
 		}
-		sleep(ctx, min(pauseFactor*took, maxPause))
+		sleep(ctx, min(pauseFactor*elapsed, maxPause))
 	}
 }
 

@@ -236,9 +236,9 @@ func TestStormOfLoginsIsShedBeforeTLSAndDelaysNoOtherOrganization(t *testing.T) 
 					})
 				}
 				advance(4 * time.Second)
-				began := time.Now()
-				if _, err := h.login("small"); err != nil || time.Since(began) > 1500*time.Millisecond {
-					t.Errorf("another organization waited for %s: %v", time.Since(began), err)
+				start := time.Now()
+				if _, err := h.login("small"); err != nil || time.Since(start) > 1500*time.Millisecond {
+					t.Errorf("another organization waited for %s: %v", time.Since(start), err)
 				}
 				storm.Wait()
 				if admitted.Load() < 20 || shed.Load() < 30 || int64(h.Stats().LoginsShed) != shed.Load() { // two in each of 11 seconds

@@ -68,10 +68,10 @@ func (ps *policies) listDue(view *state.View, heard map[string]wire.Presence) ma
 			if !difference.Affects(p.dependsOn) {
 				continue
 			}
-			was := p.message.Digest
+			old := p.message.Digest
 			if !builder.build(p) {
 				delete(ps.known, id)
-			} else if p.message.Digest != was {
+			} else if p.message.Digest != old {
 				due[id] = *p
 			}
 		}

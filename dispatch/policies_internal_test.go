@@ -65,9 +65,9 @@ func changePolicies(t *testing.T, hosts int) {
 		_, err := orchestrate.UpdateOrganization(tx, org.ID, []byte(`{"drift": "enforce"}`))
 		return err
 	})
-	begun := time.Now()
+	start := time.Now()
 	due := ps.listDue(db.Local(), nil)
-	t.Logf("%d policies in %s", len(due), time.Since(begun))
+	t.Logf("%d policies in %s", len(due), time.Since(start))
 	if len(due) != hosts-1 {
 		t.Fatalf("%d policies changed", len(due))
 	}

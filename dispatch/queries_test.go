@@ -92,14 +92,14 @@ func TestQueryIsAnswered(t *testing.T) {
 	a.enroll(r.newToken(0), "web1")
 	s, ds := a.connect()
 	host := r.hostOf(a)
-	began := time.Now()
+	start := time.Now()
 	asked := r.query(host, within)
 	q := a.nextQuery(ds)
 	if q.Agent != a.id || q.Question.Name != "/etc/motd" || !q.Expires.After(q.Issued) {
 		t.Errorf("%+v", q)
 	}
-	if q.Issued.Before(began) { // with the time of the last commit it could expire on the way
-		t.Errorf("sent at %v, issued %v", began, q.Issued)
+	if q.Issued.Before(start) { // with the time of the last commit it could expire on the way
+		t.Errorf("sent at %v, issued %v", start, q.Issued)
 	}
 	again := a.nextQuery(ds) // repeated, since there is no response yet
 	if again.ID != q.ID {

@@ -51,9 +51,9 @@ func (d *Dispatcher) runRuns(ctx context.Context) error {
 		if len(state.Keys[model.RunRow](view.Watched(ws), model.OpenRuns)) > 0 {
 			pause = d.cfg.MinBackoff / 2
 		}
-		began := time.Now()
+		start := time.Now()
 		due, more := s.findDue(view)
-		pause = max(pause, pauseFactor*time.Since(began))
+		pause = max(pause, pauseFactor*time.Since(start))
 		s.send(ctx, view, due)
 		if !more {
 			wctx, cancel := context.WithTimeout(ctx, pause)

@@ -234,7 +234,7 @@ func (v *Inventory) Collect(ctx context.Context, command string) wire.Document {
 // collect is like Collect. Only if a user has requested the command updates, that fetches the package index.
 func (v *Inventory) collect(ctx context.Context, command string, requested bool) wire.Document {
 	d := wire.Document{Command: command, Format: "json"}
-	began := time.Now()
+	start := time.Now()
 	var value any
 	var err error
 	switch command {
@@ -249,7 +249,7 @@ func (v *Inventory) collect(ctx context.Context, command string, requested bool)
 	default:
 		return v.collectPlugin(ctx, command)
 	}
-	d.Duration = time.Since(began)
+	d.Duration = time.Since(start)
 	if err == nil {
 		err = setValue(&d, value)
 	}
@@ -284,9 +284,9 @@ func (v *Inventory) collectPlugin(ctx context.Context, name string) wire.Documen
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, p.timeout, fmt.Errorf("it took longer than %s; set timeout in %s", p.timeout, p.File))
 	defer cancel()
-	began := time.Now()
+	start := time.Now()
 	r, err := v.machine.Execute(ctx, p.argv)
-	d := wire.Document{Command: p.Name, Format: p.Format, Duration: time.Since(began), ExitStatus: r.ExitCode}
+	d := wire.Document{Command: p.Name, Format: p.Format, Duration: time.Since(start), ExitStatus: r.ExitCode}
 	if err != nil {
 		// As a shell says for a program that it cannot start.
 		d.Error = err.Error()

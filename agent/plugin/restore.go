@@ -56,20 +56,20 @@ func (c *Collection) Restore(ctx context.Context, id string, release resource.Re
 	} else if err == nil && d.Keep {
 		return resource.Plan{Effect: resource.Stays, Detail: "its plugin cannot undo it"}, nil
 	}
-	var was original
+	var old original
 	if err == nil && len(release.State) > 0 {
 		decoder := json.NewDecoder(bytes.NewReader(release.State))
 		decoder.UseNumber()
-		err = decoder.Decode(&was)
+		err = decoder.Decode(&old)
 	}
 	if err = errors.Join(err, checkName(id)); err != nil {
 		return resource.Plan{}, err
 	}
 	applied, _ := collection.CutSecrets(release.Applied)
 	if last, err := d.parseRequest(id, applied); err == nil && !release.Undo { // a password may have changed since the record
-		was.Stated = last.Attributes
+		old.Stated = last.Attributes
 	}
-	r := d.requestFor(id, was.Stated)
+	r := d.requestFor(id, old.Stated)
 	state, err := c.read(ctx, d, r)
 	if err != nil {
 		return resource.Plan{}, err
@@ -83,7 +83,7 @@ func (c *Collection) Restore(ctx context.Context, id string, release resource.Re
 		return resource.Plan{Effect: resource.Removed, Do: do}, nil
 	}
 	for name, p := range d.properties {
-		switch value, found := was.Found[name]; {
+		switch value, found := old.Found[name]; {
 		case p.WriteOnly || p.ReadOnly:
 		case !found:
 			delete(r.Attributes, name)
@@ -94,7 +94,7 @@ func (c *Collection) Restore(ctx context.Context, id string, release resource.Re
 	delete(state, collection.Differs) // it is about the stated attributes
 	diff := d.compare(r, state)
 	for name, p := range d.properties { // the plugin may unset what it does not get
-		if release.States(name) && !p.WriteOnly && was.Found[name] == nil && state[name] != nil {
+		if release.States(name) && !p.WriteOnly && old.Found[name] == nil && state[name] != nil {
 			diff.Add(name, nil, nil)
 		}
 	}

@@ -176,9 +176,9 @@ func TestHugeFileIsNotRead(t *testing.T) {
 	if err := f.Truncate(15 << 40); err != nil {
 		t.Skipf("this file system has no files of 15 TiB: %v", err)
 	}
-	began := time.Now()
+	start := time.Now()
 	if _, err := m.Digest(t.Context(), "/huge"); !errors.Is(err, sys.ErrTooLarge) {
-		t.Errorf("after %s: %v", time.Since(began), err)
+		t.Errorf("after %s: %v", time.Since(start), err)
 	}
 }
 

@@ -122,8 +122,8 @@ func (w *watch) updateWatches() error {
 	w.rewatch = nil
 	for range 16 { // gives up if the directories keep changing; the next event calls this again
 		dirs := w.follow()
-		for dir, was := range w.dirs {
-			if now, ok := dirs[dir]; !ok || !os.SameFile(was, now) {
+		for dir, old := range w.dirs {
+			if now, ok := dirs[dir]; !ok || !os.SameFile(old, now) {
 				w.unwatch(dir)
 			}
 		}

@@ -274,11 +274,11 @@ func TestPasswordsOfOneAddressDoNotDelayOthers(t *testing.T) {
 	for refused.Load() < 140 { // the others wait
 		runtime.Gosched()
 	}
-	was := before.Load()
+	old := before.Load()
 	if _, err := p.Verify(t.Context(), attempt("anna", addr(2)), "anna", "", "x"); err != nil {
 		t.Fatal(err)
 	}
-	if n := before.Load() - was; n > 5 {
+	if n := before.Load() - old; n > 5 {
 		t.Errorf("%d passwords of another address were hashed before", n)
 	}
 }

@@ -185,14 +185,14 @@ func TestGuessingIsDelayed(t *testing.T) {
 		start := time.Now()
 		n := 0
 		for time.Since(start) < time.Hour {
-			took, late := guess(t, g, "anna", addr(n)) // from different addresses
+			elapsed, late := guess(t, g, "anna", addr(n)) // from different addresses
 			if late {
 				time.Sleep(time.Second)
 				continue
 			}
 			n++
-			if (n <= 5 && took > 0) || took > 10*time.Second {
-				t.Fatalf("guess %d took %s", n, took)
+			if (n <= 5 && elapsed > 0) || elapsed > 10*time.Second {
+				t.Fatalf("guess %d took %s", n, elapsed)
 			}
 		}
 		if n > 800 {
@@ -288,8 +288,8 @@ func TestRightPasswordsAtOnceAreAllAccepted(t *testing.T) {
 			})
 		}
 		wg.Wait()
-		if took := time.Since(start); took > 2*time.Second {
-			t.Errorf("100 logins from one address took %s", took)
+		if elapsed := time.Since(start); elapsed > 2*time.Second {
+			t.Errorf("100 logins from one address took %s", elapsed)
 		}
 		if g.Len() > 7 {
 			t.Errorf("%d entries are left", g.Len())
@@ -308,8 +308,8 @@ func TestCanceledAttemptIsNoFailure(t *testing.T) {
 			}
 			a.Cancel()
 		}
-		if took, late := guess(t, g, "anna", addr(1)); took > 0 || late {
-			t.Errorf("the next attempt waits %s, %v", took, late)
+		if elapsed, late := guess(t, g, "anna", addr(1)); elapsed > 0 || late {
+			t.Errorf("the next attempt waits %s, %v", elapsed, late)
 		}
 	})
 }
@@ -332,21 +332,21 @@ func TestOwnerIsNotLockedOut(t *testing.T) {
 		for i := range 500 {
 			guess(t, g, "anna", addr(100+i))
 		}
-		if took := login(); took != 0 {
-			t.Errorf("the owner waits %s for what others did", took)
+		if elapsed := login(); elapsed != 0 {
+			t.Errorf("the owner waits %s for what others did", elapsed)
 		}
 		for range 20 { // another client with the same address
 			guess(t, g, "anna", home)
 		}
-		if took := login(); took > time.Second {
-			t.Errorf("the owner waits %s for what was done at home", took)
+		if elapsed := login(); elapsed > time.Second {
+			t.Errorf("the owner waits %s for what was done at home", elapsed)
 		}
-		if took := login(); took > time.Second {
-			t.Errorf("after a right password: %s", took)
+		if elapsed := login(); elapsed > time.Second {
+			t.Errorf("after a right password: %s", elapsed)
 		}
 		time.Sleep(time.Hour)
-		if took, late := guess(t, g, "anna", addr(9999)); took != 0 || late {
-			t.Errorf("an hour later a mistake costs %s, %v", took, late)
+		if elapsed, late := guess(t, g, "anna", addr(9999)); elapsed != 0 || late {
+			t.Errorf("an hour later a mistake costs %s, %v", elapsed, late)
 		}
 	})
 }

@@ -153,8 +153,8 @@ func ExampleClient_CallTagged() {
 		return
 	}
 	acme := map[string]string{"org": "acme"}
-	var was model.Organization
-	tag, err := c.CallTagged(ctx, client.Op{Name: "organizations.show", Params: acme}, &was)
+	var old model.Organization
+	tag, err := c.CallTagged(ctx, client.Op{Name: "organizations.show", Params: acme}, &old)
 	if err != nil {
 		fmt.Println(err)
 		return

@@ -33,7 +33,7 @@ func worthRetrying(err error, responded bool) bool {
 // retry repeats a write with the same key until it gets a response, or for c.cfg.RetryFor.
 func (c *Client) retry(ctx context.Context, once func(key string) (response, error)) (response, error) {
 	key := rand.Text()
-	began := time.Now()
+	start := time.Now()
 	pause := firstPause
 	for tried := false; ; tried = true {
 		a, err := once(key)
@@ -44,7 +44,7 @@ func (c *Client) retry(ctx context.Context, once func(key string) (response, err
 		if e := new(model.Error); errors.As(err, &e) {
 			wait = max(wait, e.RetryAfter)
 		}
-		if time.Since(began)+wait > c.cfg.RetryFor {
+		if time.Since(start)+wait > c.cfg.RetryFor {
 			return a, err
 		}
 		pause = min(2*pause, maxPause)
@@ -63,7 +63,7 @@ const maxModify = time.Minute
 // update. If the object has changed in between, it starts again, so change may be called many times. Both operations must have the same
 // path.
 func Modify[T any](ctx context.Context, c *Client, show, update Op, change func(old T) (body any, err error)) error {
-	for began := time.Now(); ; {
+	for start := time.Now(); ; {
 		var old T
 		tag, err := c.CallTagged(ctx, show, &old)
 		if err != nil {
@@ -73,7 +73,7 @@ func Modify[T any](ctx context.Context, c *Client, show, update Op, change func(
 		if update.Body, err = change(old); err != nil {
 			return err
 		}
-		if err = c.Call(ctx, update, nil); model.CodeOf(err) != model.Changed || time.Since(began) > maxModify {
+		if err = c.Call(ctx, update, nil); model.CodeOf(err) != model.Changed || time.Since(start) > maxModify {
 			return err
 		}
 		time.Sleep(mathrand.N(firstPause)) // so that concurrent callers do not stay in step

@@ -32,12 +32,12 @@ func (w *DiskMonitor) time(f func() error) error {
 	w.writing.Store(int64(began))
 	err := f()
 	w.writing.Store(0)
-	took := time.Since(w.begin) - began
+	elapsed := time.Since(w.begin) - began
 	if w.synced != nil {
-		w.synced(took)
+		w.synced(elapsed)
 	}
-	if took > w.slow {
-		w.lastSlow.Store(&slowWrite{time.Now(), took})
+	if elapsed > w.slow {
+		w.lastSlow.Store(&slowWrite{time.Now(), elapsed})
 	}
 	return err
 }

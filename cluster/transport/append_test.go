@@ -65,13 +65,13 @@ func TestSnapshotTimesOutUnlessPeerAnswersHeartbeats(t *testing.T) {
 			tr := newRaft(raft.NewNetworkTransport(layer, 1, rpcTimeout, io.Discard), RaftOptions{})
 			defer tr.Close()
 			layer.isLoading = func() bool { return tr.isLoading("b") }
-			began := time.Now()
+			start := time.Now()
 			for at := time.Second; at < c.heartbeats; at += time.Second {
 				defer time.AfterFunc(at, func() { tr.countHeartbeat("b") }).Stop()
 			}
 			err := tr.InstallSnapshot("b", "b:1", &raft.InstallSnapshotRequest{Size: 4}, &raft.InstallSnapshotResponse{}, strings.NewReader("rows"))
-			if took := time.Since(began); err == nil || took != c.want {
-				t.Errorf("with heartbeats for %s it ended after %s: %v", c.heartbeats, took, err)
+			if elapsed := time.Since(start); err == nil || elapsed != c.want {
+				t.Errorf("with heartbeats for %s it ended after %s: %v", c.heartbeats, elapsed, err)
 			}
 		})
 	}

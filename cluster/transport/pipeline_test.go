@@ -71,7 +71,7 @@ func TestIdleLeaderSendsFewMessages(t *testing.T) {
 		end.moveTo(7)
 		send(7, 7, 0)
 		count(1, "the first")
-		for began := time.Now(); time.Since(began) < time.Second; time.Sleep(2 * time.Millisecond) {
+		for start := time.Now(); time.Since(start) < time.Second; time.Sleep(2 * time.Millisecond) {
 			send(7, 7, 0)
 		}
 		if n := len(wire.sent); n < 15 || n > 21 {
@@ -93,22 +93,22 @@ func TestIdleLeaderSendsFewMessages(t *testing.T) {
 		if len(wire.sent[0].Entries) != 1 || wire.at[0].Sub(wrote) > time.Millisecond {
 			t.Errorf("the entry went %s after it was written", wire.at[0].Sub(wrote))
 		}
-		began := time.Now()
+		start := time.Now()
 		for range 5 { // not committed yet, so raft keeps sending
 			send(8, 7, 0)
 		}
 		count(1, "nothing new")
 		send(8, 8, 0)
 		count(2, "a commit")
-		if !time.Now().Equal(began) {
-			t.Errorf("the commit was sent after %s", time.Since(began))
+		if !time.Now().Equal(start) {
+			t.Errorf("the commit was sent after %s", time.Since(start))
 		}
 
 		// The sender does not wait for entries that already exist.
 		end.moveTo(9)
 		send(8, 8, 0)
-		if !time.Now().Equal(began) {
-			t.Errorf("an entry that was there waited %s", time.Since(began))
+		if !time.Now().Equal(start) {
+			t.Errorf("an entry that was there waited %s", time.Since(start))
 		}
 	})
 }

@@ -136,9 +136,9 @@ func reportDrift(t *testing.T, limit time.Duration) {
 		if err := os.WriteFile(filepath.Join(root, "motd"), []byte("by hand\n"), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		begun := time.Now()
+		started := time.Now()
 		poll.Until(t, "the alert", func() bool { return len(o.Alerts()) > before })
-		best = min(best, time.Since(begun))
+		best = min(best, time.Since(started))
 		if a := o.Alerts()[before]; a.Compliant || a.Collection != "files" || a.Resource != "/motd" || a.Origin.Application != "app" {
 			t.Errorf("%+v", a)
 		}

@@ -202,9 +202,9 @@ func TestUntrustedClientsOnEveryPort(t *testing.T) {
 	if code := nodes[1].stop(); code != 0 {
 		t.Errorf("n3 stopped with %d", code)
 	}
-	began := time.Now()
+	started := time.Now()
 	nodes[1].start().waitLogin(pw)
-	t.Logf("n3 was back after %s", time.Since(began))
+	t.Logf("n3 was back after %s", time.Since(started))
 	nodes[1].do(pw, "cluster", "token") // a write, through the leader
 	slowest := time.Duration(0)
 	for i := range 20 {

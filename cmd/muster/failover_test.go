@@ -276,10 +276,10 @@ func TestOnlyStaleReadsWithoutLeader(t *testing.T) {
 	r.nodes.Isolate(lone)
 	op := client.Op{Name: "organizations.create", Body: map[string]any{"name": "acme"}}
 	for name, op := range map[string]client.Op{"write": op, "read": {Name: "organizations.list"}} {
-		began := time.Now()
+		start := time.Now()
 		err := r.client(lone, once).Call(ctx, op, nil)
-		if code := model.CodeOf(err); code != model.Unavailable || time.Since(began) < 900*time.Millisecond {
-			t.Errorf("a %s without a leader: %v after %s", name, err, time.Since(began))
+		if code := model.CodeOf(err); code != model.Unavailable || time.Since(start) < 900*time.Millisecond {
+			t.Errorf("a %s without a leader: %v after %s", name, err, time.Since(start))
 		}
 	}
 	stale := client.Op{Name: "organizations.list", Query: url.Values{"consistency": {"stale"}}}

@@ -119,7 +119,7 @@ func sameFolders(t *testing.T, of, in string) {
 			return err
 		}
 		files++
-		was, err := os.ReadFile(path)
+		old, err := os.ReadFile(path)
 		if err != nil {
 			return err
 		}
@@ -130,14 +130,14 @@ func sameFolders(t *testing.T, of, in string) {
 			}
 			return nil
 		}
-		a := any(string(was))
+		a := any(string(old))
 		b := any(string(is))
 		if filepath.Ext(name) == ".json" {
-			a = bare(t, was)
+			a = bare(t, old)
 			b = bare(t, is)
 		}
 		if !reflect.DeepEqual(a, b) {
-			t.Errorf("%s: one wrote\n%s\nthe other\n%s", name, was, is)
+			t.Errorf("%s: one wrote\n%s\nthe other\n%s", name, old, is)
 		}
 		return nil
 	})

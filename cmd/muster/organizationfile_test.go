@@ -80,14 +80,14 @@ func TestOrganizationMovesBetweenClusters(t *testing.T) {
 		t.Errorf("import: %s", out)
 	}
 	fresh.do(first, "organization", "export", "acme", "--file", two, "--passphrase-file", pass)
-	names, was := organizationFiles(t, one)
+	names, previous := organizationFiles(t, one)
 	again, is := organizationFiles(t, two)
 	if len(names) < 150 || !slices.Equal(names, again) {
 		t.Fatalf("%d files, then %d", len(names), len(again))
 	}
 	for _, name := range names {
-		if was[name] != is[name] {
-			t.Fatalf("%s was\n%s\nand is\n%s", name, was[name], is[name])
+		if previous[name] != is[name] {
+			t.Fatalf("%s was\n%s\nand is\n%s", name, previous[name], is[name])
 		}
 	}
 	shown := fresh.do(first, "setting", "show", "password", "-O", "acme", "-E", "Default", "--host", "host 023", "-o", "json", "--show-secrets")

@@ -47,7 +47,7 @@ func stopDuringQuery(t *testing.T) error {
 		t.Fatal(err)
 	}
 	done := make(chan error, 1)
-	began := time.Now()
+	start := time.Now()
 	go func() {
 		resp, err := get(fmt.Sprintf("/users/?wait=5m&index=%s-%s", resp.Header.Get(spec.HeaderEpoch), resp.Header.Get(spec.HeaderIndex)))
 		if err == nil && resp.StatusCode != 200 {
@@ -64,7 +64,7 @@ func stopDuringQuery(t *testing.T) error {
 		t.Errorf("it stopped with %d", code)
 	}
 	if err := <-done; err != nil {
-		return fmt.Errorf("after %s: %w", time.Since(began), err)
+		return fmt.Errorf("after %s: %w", time.Since(start), err)
 	}
 	return nil
 }

@@ -157,10 +157,10 @@ func TestKeyCommands(t *testing.T) {
 	n := startNode(t, "n1")
 	pw := n.passwordFile()
 	n.do(pw, "organization", "create", "acme")
-	was := n.status(pw).Key.ID
+	old := n.status(pw).Key.ID
 	n.do(pw, "cluster", "key", "rotate")
-	if now := n.status(pw).Key; now.ID == was || now.Rotating || now.Keys == 0 {
-		t.Errorf("after the rotation of %s the key is %+v", was, now)
+	if now := n.status(pw).Key; now.ID == old || now.Rotating || now.Keys == 0 {
+		t.Errorf("after the rotation of %s the key is %+v", old, now)
 	}
 	before := n.do(pw, "organization", "key", "show", "acme", "-o", "name")
 	if after := n.do(pw, "organization", "key", "rotate", "acme", "-o", "name"); after == before {

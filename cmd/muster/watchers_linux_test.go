@@ -135,14 +135,14 @@ func TestTenThousandWatchers(t *testing.T) {
 	for i := range 5 {
 		k := watchers/8 + watchers/16*i
 		locals := store.locals.Load()
-		began := time.Now()
+		start := time.Now()
 		must(t, node.Update(ctx, func(tx *state.Tx) error { return putSettings(tx, k, k+1) }))
 		select {
 		case line := <-woke:
 			if !strings.HasPrefix(line, fmt.Sprintf("woke %d <nil> 200 OK", k)) || !strings.Contains(line, `"version":2`) {
 				t.Errorf("a write of k%d: %s", k, line)
 			}
-			t.Logf("the query was answered after %s", time.Since(began))
+			t.Logf("the query was answered after %s", time.Since(start))
 		case <-time.After(waitTimeout):
 			t.Fatalf("no query woke for k%d", k)
 		}
@@ -151,14 +151,14 @@ func TestTenThousandWatchers(t *testing.T) {
 		}
 	}
 	locals := store.locals.Load()
-	began := time.Now()
+	start := time.Now()
 	const commits = 300
 	for i := range commits {
 		must(t, r.nodes.Node(i%3).Update(ctx, func(tx *state.Tx) error {
 			return state.Put(tx, &model.UserRow{ID: "u" + strconv.Itoa(i), Username: "u" + strconv.Itoa(i), Version: 1})
 		}))
 	}
-	t.Logf("%.0f commits a second meanwhile, one after another", commits/time.Since(began).Seconds())
+	t.Logf("%.0f commits a second meanwhile, one after another", commits/time.Since(start).Seconds())
 	if n := store.locals.Load() - locals; n != 0 || len(woke) != 0 || waiting.Load() != int64(watchers)-5 {
 		t.Errorf("%d queries woke without a reason; %d still wait", n, waiting.Load())
 	}

@@ -167,13 +167,13 @@ func (c *Conn) Run(ctx context.Context, session func(ctx context.Context, s *Ses
 		if err == nil {
 			at = next
 			c.lastGood.Store(int64(next - 1))
-			began := time.Now()
+			start := time.Now()
 			c.log.InfoContext(ctx, "bus connected", "endpoint", s.Endpoint(), "user", s.User())
 			var lost bool
 			lost, err = c.runSession(ctx, s, session)
 			var stop *stopError
 			// A session that gives up on an open connection, as on a broker that is late or lacks its queue, is a failed attempt.
-			switch lasted := time.Since(began); {
+			switch lasted := time.Since(start); {
 			case err == nil:
 				return nil
 			case errors.As(err, &stop):

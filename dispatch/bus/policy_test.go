@@ -120,10 +120,10 @@ func TestAuthenticateRepeated(t *testing.T) {
 		{"outside the window", p.Authenticate, sign(6, now.Add(-time.Hour-1)), 0, false},
 		{"the next", p.Authenticate, sign(6, now), 0, true},
 	} {
-		began := now
+		start := now
 		now = now.Add(c.later)
 		_, err := c.ask(t.Context(), a.user, c.password)
-		now = began
+		now = start
 		if (err == nil) != c.passes || (err != nil && !errors.Is(err, bus.ErrLogin)) {
 			t.Errorf("%s: %v", c.name, err)
 		}

@@ -244,8 +244,8 @@ func (c *conn) expect(br *bufio.Reader, want methodID) (*decoder, error) {
 			continue
 		}
 		d := &decoder{b: f.payload}
-		got := methodID(d.long())
-		if f.kind != frameMethod || f.channel != 0 || d.err != nil || got != want {
+		result := methodID(d.long())
+		if f.kind != frameMethod || f.channel != 0 || d.err != nil || result != want {
 			return nil, amqpErrorf(codeCommandInvalid, "expected method %d.%d during the handshake", want.class(), want.method())
 		}
 		return d, nil

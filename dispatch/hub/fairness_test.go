@@ -188,7 +188,7 @@ func TestFastSenderIsSlowedDown(t *testing.T) {
 	bounds.MessagesPerSecond = 10 // and 100 at once
 	h := start(t, hub.Config{Limits: bounds}, nil)
 	topology(t, h, 100_000)
-	began := time.Now()
+	started := time.Now()
 	done := make(chan struct{}, 4)
 	for range 4 {
 		ch := channel(t, dial(t, h.agents, "agent.1"))
@@ -202,7 +202,7 @@ func TestFastSenderIsSlowedDown(t *testing.T) {
 	for range 4 {
 		receive(t, done)
 	}
-	if d := time.Since(began); d < 2*time.Second { // 128 methods
+	if d := time.Since(started); d < 2*time.Second { // 128 methods
 		t.Errorf("120 messages took %s", d)
 	}
 }
@@ -218,7 +218,7 @@ func TestRepeatedGetsAreSlowedDown(t *testing.T) {
 	must(t, o.PublishWithContext(t.Context(), bus.ExchangeOrders, "1", true, false, amqp.Publishing{Body: make([]byte, 1<<20)}))
 	ch := channel(t, dial(t, h.agents, "agent.1"))
 	poll.Until(t, "the message is queued", func() bool { return h.Stats().Ready == 1 })
-	began := time.Now()
+	started := time.Now()
 	for range 25 {
 		m, ok, err := ch.Get(bus.AgentQueue("1"), false)
 		must(t, err)
@@ -228,7 +228,7 @@ func TestRepeatedGetsAreSlowedDown(t *testing.T) {
 		must(t, m.Nack(false, true))
 		must(t, ch.Qos(1, 0, false)) // waits for the nack
 	}
-	if d := time.Since(began); d < time.Second {
+	if d := time.Since(started); d < time.Second {
 		t.Errorf("25 MiB took %s", d)
 	}
 }

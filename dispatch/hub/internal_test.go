@@ -124,14 +124,14 @@ func TestLimiter(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		l := newLimiter(10)
-		began := time.Now()
+		start := time.Now()
 		for range 25 {
 			if !l.wait(t.Context(), time.Minute) {
 				t.Fatal("refused")
 			}
 		}
 		// Ten at once, then one every 100 ms.
-		if d := time.Since(began); d < 1300*time.Millisecond || d > 1600*time.Millisecond {
+		if d := time.Since(start); d < 1300*time.Millisecond || d > 1600*time.Millisecond {
 			t.Errorf("25 events at 10 per second took %s", d)
 		}
 		if l.wait(t.Context(), 50*time.Millisecond) {

@@ -49,10 +49,10 @@ func Run(ctx context.Context, cfg Config) error {
 	for {
 		ws := state.NewWatchSet()
 		view := cfg.Store.Local()
-		began := time.Now()
+		start := time.Now()
 		due, next := jobs.Due(view.Watched(ws), cfg.Now())
 		for _, id := range inTurns(view, due) {
-			if time.Since(began) > maxRound {
+			if time.Since(start) > maxRound {
 				next = cfg.Now()
 				break
 			}

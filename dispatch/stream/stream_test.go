@@ -268,9 +268,9 @@ func TestSecretAndHelloExpire(t *testing.T) {
 				return wire.Answer{}, nil
 			},
 		})
-		began := time.Now()
-		if _, err := sw.Open(t.Context(), &model.Agent{ID: "a"}, wire.StreamRequest{}); err == nil || time.Since(began) != 30*time.Second || asked != 2 {
-			t.Fatalf("after %s and %d requests: %v", time.Since(began), asked, err)
+		start := time.Now()
+		if _, err := sw.Open(t.Context(), &model.Agent{ID: "a"}, wire.StreamRequest{}); err == nil || time.Since(start) != 30*time.Second || asked != 2 {
+			t.Fatalf("after %s and %d requests: %v", time.Since(start), asked, err)
 		}
 		late, port := net.Pipe()
 		go sw.Accept(t.Context(), port)
@@ -278,8 +278,8 @@ func TestSecretAndHelloExpire(t *testing.T) {
 			t.Errorf("a late agent gets %v", err)
 		}
 		_, port = net.Pipe()
-		if err := sw.Accept(t.Context(), port); err == nil || time.Since(began) != 40*time.Second {
-			t.Errorf("a silent connection ends after %s with %v", time.Since(began), err)
+		if err := sw.Accept(t.Context(), port); err == nil || time.Since(start) != 40*time.Second {
+			t.Errorf("a silent connection ends after %s with %v", time.Since(start), err)
 		}
 	})
 }

@@ -95,9 +95,9 @@ func retryable(status int, failed error) bool {
 
 func (s *Sender) attempt(ctx context.Context, w *model.Webhook, id string) (rec model.DeliveryRecord, answer []byte, err error) {
 	rec.URL = targetURL(w, false)
-	began := time.Now()
+	start := time.Now()
 	rec.Status, answer, err = s.sendSigned(ctx, w, id)
-	rec.Took = time.Since(began).Milliseconds()
+	rec.Took = time.Since(start).Milliseconds()
 	if err != nil {
 		rec.Error = redact(err)
 		code := model.Unknown

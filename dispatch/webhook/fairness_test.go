@@ -79,14 +79,14 @@ func deliverBesideHangingReceivers(t *testing.T) time.Duration {
 	r.environments(busy[0], 5)
 	most := int32(limits.Default().DeliveriesAtOnce)
 	poll.Until(r.t, "as many requests as may hang", func() bool { return open.Load() == most })
-	began := time.Now()
+	start := time.Now()
 	r.environment("one")
 	poll.Until(r.t, "the event of the quiet organization", func() bool { return len(r.arrivals()) == 1 })
-	took := time.Since(began)
+	elapsed := time.Since(start)
 	if n := open.Load(); n > most {
 		t.Errorf("%d requests of the busy organization at once", n)
 	}
-	return took
+	return elapsed
 }
 
 // TestNewEventsGoBeforeRetries checks the order within an organization, and that a webhook which fails does not delay one that works.

@@ -19,8 +19,8 @@ import (
 
 // notify makes one attempt to send a message to a notification channel.
 func (d *Duty) notify(ctx context.Context, n *notify.Message) (rec model.DeliveryRecord) {
-	began := time.Now()
-	defer func() { rec.Took = time.Since(began).Milliseconds() }()
+	start := time.Now()
+	defer func() { rec.Took = time.Since(start).Milliseconds() }()
 	to, err := n.Channel.Target()
 	if err != nil {
 		rec.Error = err.Error()

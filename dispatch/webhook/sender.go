@@ -131,12 +131,12 @@ func targetURL(w *model.Webhook, parameters bool) string {
 // Send makes one attempt at a delivery and returns its record. A status of 200 to 299 means success.
 func (s *Sender) Send(ctx context.Context, m *notify.Message, now time.Time) model.DeliveryRecord {
 	rec := model.DeliveryRecord{URL: targetURL(m.Webhook, false)}
-	began := time.Now()
+	start := time.Now()
 	req, err := newDeliveryRequest(ctx, m, now)
 	if err == nil {
 		rec.Status, err = s.do(req)
 	}
-	rec.Took = time.Since(began).Milliseconds()
+	rec.Took = time.Since(start).Milliseconds()
 	switch {
 	case err != nil:
 		rec.Error = redact(err)

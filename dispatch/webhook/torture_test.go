@@ -7,7 +7,7 @@ import (
 )
 
 func TestHangingReceiversDoNotDelayOtherOrganizations(t *testing.T) {
-	if took := deliverBesideHangingReceivers(t); took > sendTimeout/2 {
-		t.Errorf("the event took %s", took)
+	if elapsed := deliverBesideHangingReceivers(t); elapsed > sendTimeout/2 {
+		t.Errorf("the event took %s", elapsed)
 	}
 }

@@ -48,11 +48,11 @@ func (g Gates) Validate() error {
 
 // Weakens reports whether g may let a change pass that old holds back. Each window that old lacks counts, even one within another.
 func (g Gates) Weakens(old Gates) bool {
-	was, wasShare := Waves{Batch: old.MaxHosts}.batch()
+	previous, wasShare := Waves{Batch: old.MaxHosts}.batch()
 	is, isShare := Waves{Batch: g.MaxHosts}.batch()
 	added := func(window string) bool { return !slices.Contains(old.Windows, window) }
 	return (old.ApprovalAbove != nil && (g.ApprovalAbove == nil || *g.ApprovalAbove > *old.ApprovalAbove)) ||
-		(was > 0 && (is == 0 || is > was || isShare != wasShare)) ||
+		(previous > 0 && (is == 0 || is > previous || isShare != wasShare)) ||
 		(len(old.Windows) > 0 && (len(g.Windows) == 0 || slices.ContainsFunc(g.Windows, added)))
 }
 

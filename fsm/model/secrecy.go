@@ -189,11 +189,11 @@ func (s *Secrecy) Unmask(value, old json.RawMessage) (json.RawMessage, bool, err
 		had, _ := objectIn(old)
 		any := false
 		for name, v := range fields {
-			was, one, err := s.field(name).Unmask(v, had[name])
+			previous, one, err := s.field(name).Unmask(v, had[name])
 			if err != nil {
 				return nil, false, err
 			}
-			fields[name] = was
+			fields[name] = previous
 			any = any || one
 		}
 		if !any {
@@ -223,13 +223,13 @@ func (s *Secrecy) unmaskList(value json.RawMessage, list []json.RawMessage, old 
 	}
 	any := false
 	for i, v := range list {
-		var was json.RawMessage
+		var previous json.RawMessage
 		if from[i] >= 0 {
-			was = had[from[i]]
+			previous = had[from[i]]
 		} else if i < len(had) && !used[i] {
-			was = had[i]
+			previous = had[i]
 		}
-		is, one, err := s.item().Unmask(v, was)
+		is, one, err := s.item().Unmask(v, previous)
 		if err != nil {
 			return nil, false, err
 		}

@@ -96,12 +96,12 @@ func (ds *databases) openFiles(dir string, files []checkpointFile) (*diskView, e
 		return nil, nil
 	}
 	for _, want := range files {
-		got, err := describeFile(dir, want.name, want.data)
+		result, err := describeFile(dir, want.name, want.data)
 		if err != nil {
 			return nil, damagedFile(err)
 		}
-		if got != want {
-			return nil, fmt.Errorf("%w a checkpoint: its file %s is damaged: size or checksum have changed (%d bytes were written, it has %d)", ErrDecode, want.name, want.size, got.size)
+		if result != want {
+			return nil, fmt.Errorf("%w a checkpoint: its file %s is damaged: size or checksum have changed (%d bytes were written, it has %d)", ErrDecode, want.name, want.size, result.size)
 		}
 	}
 	if ds.dir == "" {

@@ -18,11 +18,11 @@ func TestPacerPausesWhileEntriesAreApplied(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		work := func() (rested time.Duration, err error) {
 			time.Sleep(2 * time.Millisecond) // of virtual time: the work
-			began := time.Now()
+			start := time.Now()
 			for range paceSteps {
 				err = errors.Join(err, p.step(ctx))
 			}
-			return time.Since(began), err
+			return time.Since(start), err
 		}
 		if rested, err := work(); err != nil || rested != 0 {
 			t.Errorf("while nothing is applied it rests for %s, %v", rested, err)

@@ -70,9 +70,9 @@ func TestConflictingTransactionsQueue(t *testing.T) {
 		if got := s.questions.Load(); got != 0 {
 			t.Errorf("%d questions to the leader; a refusal answers them", got)
 		}
-		began := time.Now()
-		if err := s.update(t.Context(), countUp("hot")); err != nil || time.Since(began) != time.Millisecond {
-			t.Errorf("an update without a conflict took %v: %v", time.Since(began), err)
+		start := time.Now()
+		if err := s.update(t.Context(), countUp("hot")); err != nil || time.Since(start) != time.Millisecond {
+			t.Errorf("an update without a conflict took %v: %v", time.Since(start), err)
 		}
 	})
 }
@@ -150,9 +150,9 @@ func TestLocksOfTwoKeysDoNotDeadlock(t *testing.T) {
 			})
 		}
 		wg.Go(func() {
-			began := time.Now()
-			if err := s.update(t.Context(), countUp("cold")); err != nil || time.Since(began) != time.Millisecond {
-				t.Errorf("another row took %v: %v", time.Since(began), err)
+			start := time.Now()
+			if err := s.update(t.Context(), countUp("cold")); err != nil || time.Since(start) != time.Millisecond {
+				t.Errorf("another row took %v: %v", time.Since(start), err)
 			}
 		})
 		wg.Wait()

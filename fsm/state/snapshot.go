@@ -248,8 +248,8 @@ func (l *loader) read(r io.Reader, want string, record func(tag byte, payload []
 	_, _ = sum.Write(magic) // a hash never fails
 	z := s2.NewReader(io.TeeReader(r, sum), s2.ReaderMaxBlockSize(snapBlock), s2.ReaderSkippableCB(sumChunk, func(r io.Reader) error {
 		want := sum.Sum(nil)
-		got, err := io.ReadAll(r)
-		good = !good && bytes.Equal(got, want)
+		result, err := io.ReadAll(r)
+		good = !good && bytes.Equal(result, want)
 		return err
 	}))
 	in := bufio.NewReaderSize(z, 64<<10)

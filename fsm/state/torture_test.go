@@ -16,7 +16,7 @@ func TestLargeTransactionStaysFast(t *testing.T) {
 	if err := state.Put(tx, &env{ID: "e"}); err != nil {
 		t.Fatal(err)
 	}
-	began := time.Now()
+	start := time.Now()
 	for i := range 20_000 {
 		name := fmt.Sprint(i)
 		if _, taken := state.Find[item](tx, "name/e/"+name); taken {
@@ -25,8 +25,8 @@ func TestLargeTransactionStaysFast(t *testing.T) {
 		if err := state.Put(tx, &item{ID: name, Env: "e", Name: name}); err != nil {
 			t.Fatal(err)
 		}
-		if took := time.Since(began); took > 10*time.Second {
-			t.Fatalf("%d rows took %s", i, took)
+		if elapsed := time.Since(start); elapsed > 10*time.Second {
+			t.Fatalf("%d rows took %s", i, elapsed)
 		}
 	}
 }

@@ -107,9 +107,9 @@ func (tx *Tx) put(rec *record, parentTable, parentKey string, known map[string]b
 			parentTable, parentKey, rec.table, rec.key)
 	}
 	p := tx.pending(rec.table, rec.key)
-	was := p.rec
-	if was != nil && known != nil {
-		old, err := openValue(tx, was)
+	previous := p.rec
+	if previous != nil && known != nil {
+		old, err := openValue(tx, previous)
 		if err != nil {
 			return unreadable(err)
 		}

@@ -65,8 +65,8 @@ func (tx *Tx) Atomic(fn func() error) error {
 		return nil
 	}
 	for name, p := range tx.writes {
-		if was, ok := saved[name]; ok {
-			*p = was
+		if old, ok := saved[name]; ok {
+			*p = old
 		} else {
 			tx.track(ReadRow, name.table, name.key)
 			delete(tx.writes, name)

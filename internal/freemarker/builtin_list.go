@@ -285,20 +285,20 @@ func (c *call) each() *Value {
 	var out []*Value
 	dropping := true
 	for _, v := range c.items() {
-		got := c.apply(v)
+		result := c.apply(v)
 		if name == "map" {
 			c.r.made(c.x.start, 1)
-			out = append(out, got)
+			out = append(out, result)
 			continue
 		}
-		if !got.isBool() {
-			c.r.fail(c.x.args[0], Type, "?%s needs a condition, and %s is %s", c.x.name, c.r.code(c.x.args[0]), got.kindName())
+		if !result.isBool() {
+			c.r.fail(c.x.args[0], Type, "?%s needs a condition, and %s is %s", c.x.name, c.r.code(c.x.args[0]), result.kindName())
 		}
-		if name == "take_while" && !got.flag {
+		if name == "take_while" && !result.flag {
 			break
 		}
-		dropping = dropping && got.flag
-		if (name == "drop_while" && !dropping) || (name != "drop_while" && got.flag) {
+		dropping = dropping && result.flag
+		if (name == "drop_while" && !dropping) || (name != "drop_while" && result.flag) {
 			out = append(out, v)
 		}
 	}

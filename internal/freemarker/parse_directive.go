@@ -234,8 +234,8 @@ func (p *parser) closeCall(x *piece, n *callNode) {
 			e.take()
 		}
 		e.end()
-		if got := p.src.snippet(from, e.lastEnd()); got != p.src.snippet(start, stop) {
-			p.fail(end.start, "</@%s> does not fit the <@...> of line %d", got, line)
+		if result := p.src.snippet(from, e.lastEnd()); result != p.src.snippet(start, stop) {
+			p.fail(end.start, "</@%s> does not fit the <@...> of line %d", result, line)
 		}
 	}
 	p.i++

@@ -50,7 +50,7 @@ func Wait(ctx context.Context, what string, limit time.Duration, cond func(ctx c
 	defer cancel()
 	var last error
 	for pause := time.Millisecond; ; pause = min(2*pause, 20*time.Millisecond) {
-		began := time.Now()
+		start := time.Now()
 		ok, err := cond(ctx)
 		if ok && err == nil {
 			return nil
@@ -67,7 +67,7 @@ func Wait(ctx context.Context, what string, limit time.Duration, cond func(ctx c
 				return fmt.Errorf("waited %s for %s: %w", limit, what, last)
 			}
 			return fmt.Errorf("waited %s for %s", limit, what)
-		case <-time.After(max(pause, min(3*time.Since(began), 250*time.Millisecond))):
+		case <-time.After(max(pause, min(3*time.Since(start), 250*time.Millisecond))):
 		}
 	}
 }

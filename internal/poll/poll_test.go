@@ -24,12 +24,12 @@ func TestWaitEndsOnSuccessLimitOrPermanentError(t *testing.T) {
 		"permanent":       {func(int) (bool, error) { return false, poll.Permanent(broken) }, "waiting for it: broken", 0},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			began := time.Now()
+			start := time.Now()
 			tries := 0
 			err := poll.Wait(t.Context(), "it", time.Minute, func(context.Context) (bool, error) { tries++; return c.cond(tries) })
 			_, last := c.cond(tries)
-			if fmt.Sprint(err) != c.want || time.Since(began) != c.took || errors.Is(err, broken) != (last != nil) {
-				t.Errorf("%s: %v after %s, want %s after %s", name, err, time.Since(began), c.want, c.took)
+			if fmt.Sprint(err) != c.want || time.Since(start) != c.took || errors.Is(err, broken) != (last != nil) {
+				t.Errorf("%s: %v after %s, want %s after %s", name, err, time.Since(start), c.want, c.took)
 			}
 		})
 	}
@@ -62,7 +62,7 @@ func TestUntilFailsAfterTimeoutOrBeforeDeadline(t *testing.T) {
 				t.Errorf("with %s left: %q, want %q", left, f.failure, want)
 			}
 		}
-		began := time.Now()
-		poll.Until(t, "a minute to pass in the bubble", func() bool { return time.Since(began) > time.Minute })
+		start := time.Now()
+		poll.Until(t, "a minute to pass in the bubble", func() bool { return time.Since(start) > time.Minute })
 	})
 }

@@ -111,14 +111,14 @@ func startHost(ctx context.Context, r *run, s *site.Site, name string, count, ap
 		return host.State == model.HostReady, err
 	})
 	r.log("installing %d files", count)
-	began := time.Now()
+	start := time.Now()
 	for i := 0; i < applications && err == nil; i++ {
 		err = h.change(ctx, "host.applications.create", map[string]string{"application": fmt.Sprint(name, i)})
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%w\n%s", err, h.agent.Tail())
 	}
-	h.installation = time.Since(began)
+	h.installation = time.Since(start)
 	_, err = h.files.verify()
 	return h, err
 }
@@ -201,7 +201,7 @@ func measure(ctx context.Context, pid int, idle time.Duration) (memory, processo
 	if err != nil {
 		return 0, 0, err
 	}
-	began := time.Now()
+	start := time.Now()
 	var seen []float64
 	for range samples {
 		if err := sleep(ctx, idle/samples); err != nil {
@@ -217,5 +217,5 @@ func measure(ctx context.Context, pid int, idle time.Duration) (memory, processo
 	if err != nil {
 		return 0, 0, err
 	}
-	return Median(seen), 100 * (after - before).Seconds() / time.Since(began).Seconds(), nil
+	return Median(seen), 100 * (after - before).Seconds() / time.Since(start).Seconds(), nil
 }

@@ -130,14 +130,14 @@ func (c *crowd) setUp(ctx context.Context, states string, wanted int) error {
 		}
 		c.groups = append(c.groups, group)
 	}
-	began := time.Now()
+	start := time.Now()
 	if err := c.enroll(ctx, wanted); err != nil {
 		return fmt.Errorf("enroll the agents: %w", err)
 	}
 	if _, err := c.waitUntil(ctx, "all agents are connected and idle", c.idle); err != nil {
 		c.log("the nodes are not idle, so the next result is too high: %v", err)
 	}
-	c.result(Compare(rowAgentsConnected, []float64{float64(c.enrolled)}, []float64{float64(wanted)}, AtLeast(1)), "set up in %.0f s", time.Since(began).Seconds())
+	c.result(Compare(rowAgentsConnected, []float64{float64(c.enrolled)}, []float64{float64(wanted)}, AtLeast(1)), "set up in %.0f s", time.Since(start).Seconds())
 	return ctx.Err()
 }
 
@@ -147,11 +147,11 @@ func (c *crowd) enroll(ctx context.Context, wanted int) error {
 	defer cancel()
 	var enrolled atomic.Int64
 	var all errgroup.Group
-	began := time.Now()
+	start := time.Now()
 	for i, group := range c.groups {
 		end := min((i+1)*agentsPerGroup, wanted)
 		all.Go(func() error {
-			for first := i * agentsPerGroup; first < end && time.Since(began) < enrollFor; first += agentsPerBatch {
+			for first := i * agentsPerGroup; first < end && time.Since(start) < enrollFor; first += agentsPerBatch {
 				var token spec.EnrollToken
 				count := min(agentsPerBatch, end-first)
 				body := spec.EnrollTokenRequest{Uses: &count, Expires: "1h", Applications: []string{"web"}}
@@ -162,7 +162,7 @@ func (c *crowd) enroll(ctx context.Context, wanted int) error {
 					return err
 				}
 				if n := enrolled.Add(int64(count)); n%(4*agentsPerBatch) == 0 {
-					c.log("%4.0f s: %d of %d agents are enrolled", time.Since(began).Seconds(), n, wanted)
+					c.log("%4.0f s: %d of %d agents are enrolled", time.Since(start).Seconds(), n, wanted)
 				}
 			}
 			return nil
@@ -195,7 +195,7 @@ func (c *crowd) ask(ctx context.Context, what string) (agentCounts, error) {
 
 // waitUntil checks a condition every second, and logs the progress. An error of the condition means that it does not hold yet.
 func (c *crowd) waitUntil(ctx context.Context, what string, holds func(context.Context, agentCounts) error) (agentCounts, error) {
-	began := time.Now()
+	start := time.Now()
 	logged := time.Now()
 	for {
 		counts, err := c.ask(ctx, "count")
@@ -205,12 +205,12 @@ func (c *crowd) waitUntil(ctx context.Context, what string, holds func(context.C
 		if err = holds(ctx, counts); err == nil {
 			return counts, nil
 		}
-		if time.Since(began) > stepLimit {
+		if time.Since(start) > stepLimit {
 			return counts, fmt.Errorf("waited %s until %s: %w", stepLimit, what, err)
 		}
 		if time.Since(logged) > 5*time.Second {
 			logged = time.Now()
-			c.log("%4.0f s: waiting until %s: %v", time.Since(began).Seconds(), what, err)
+			c.log("%4.0f s: waiting until %s: %v", time.Since(start).Seconds(), what, err)
 		}
 		if !pause(ctx, time.Second) {
 			return counts, context.Cause(ctx)
@@ -280,7 +280,7 @@ func (c *crowd) measureRestart(ctx context.Context) error {
 	if _, err := c.ask(ctx, "reset"); err != nil {
 		return err
 	}
-	began := time.Now()
+	start := time.Now()
 	for _, n := range c.site.Nodes {
 		n.Kill()
 	}
@@ -296,7 +296,7 @@ func (c *crowd) measureRestart(ctx context.Context) error {
 		return c.back(ctx, counts)
 	})
 	if err == nil {
-		c.result(Against(rowAgentsRestart, time.Since(began).Seconds(), AtMost(returnBar)), "%d attempts to connect", counts.Dials)
+		c.result(Against(rowAgentsRestart, time.Since(start).Seconds(), AtMost(returnBar)), "%d attempts to connect", counts.Dials)
 	}
 	return err
 }
@@ -305,7 +305,7 @@ func (c *crowd) measureSetting(ctx context.Context) error {
 	if _, err := c.ask(ctx, "reset"); err != nil {
 		return err
 	}
-	began := time.Now()
+	start := time.Now()
 	write := client.Op{Name: "settings.create", Level: "environment", Params: in("env", fleetEnv), Body: map[string]any{"key": "port", "value": 8443}}
 	if err := c.admin.Call(ctx, write, nil); err != nil {
 		return err
@@ -319,7 +319,7 @@ func (c *crowd) measureSetting(ctx context.Context) error {
 	counts, err := c.ask(ctx, "count") // now that no order is open
 	if err == nil {
 		c.result(Against(rowAgentsSetting, float64(c.enrolled-counts.Once), AtMost(0)),
-			"after %.0f s; %d got it more often; %d connections were lost", time.Since(began).Seconds(), counts.More, counts.lost())
+			"after %.0f s; %d got it more often; %d connections were lost", time.Since(start).Seconds(), counts.More, counts.lost())
 	}
 	return errors.Join(failed, err)
 }

@@ -41,12 +41,12 @@ func (l *commandLab) run(argv ...string) (string, float64) {
 		"ANSIBLE_PIPELINING=true", "ANSIBLE_HOST_KEY_CHECKING=false", "ANSIBLE_SSH_CONTROL_PATH_DIR=" + l.dir, "ANSIBLE_HOME=" + l.dir,
 		"ANSIBLE_SSH_ARGS=-o ControlMaster=auto -o ControlPersist=60s -o UserKnownHostsFile=/dev/null",
 	}
-	began := time.Now()
+	start := time.Now()
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		l.b.Fatalf("%q: %v\n%s", argv, err, out)
 	}
-	return string(out), time.Since(began).Seconds() * 1000
+	return string(out), time.Since(start).Seconds() * 1000
 }
 
 func (l *commandLab) must(err error) {

@@ -101,16 +101,16 @@ func keepLeader(t *testing.T, muster *Muster, load string, busy time.Duration) {
 	}
 	var writes, slowest atomic.Int64
 	group := errgroup.Group{}
-	began := time.Now()
+	start := time.Now()
 	for _, p := range probes {
 		group.Go(func() error {
-			for time.Since(began) < busy {
-				begun, answered, err := p.next(ctx)
+			for time.Since(start) < busy {
+				started, answered, err := p.next(ctx)
 				if err != nil {
 					return err
 				}
 				writes.Add(1)
-				slowest.Store(max(slowest.Load(), int64(answered.Sub(begun)))) // only for the log
+				slowest.Store(max(slowest.Load(), int64(answered.Sub(started)))) // only for the log
 			}
 			return p.end()
 		})
@@ -133,9 +133,9 @@ func keepLeader(t *testing.T, muster *Muster, load string, busy time.Duration) {
 
 func failOverOf(t *testing.T, load string, sys Peer) time.Duration {
 	t.Helper()
-	took, err := failOver(t.Context(), load, sys)
+	elapsed, err := failOver(t.Context(), load, sys)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return took
+	return elapsed
 }

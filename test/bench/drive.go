@@ -24,10 +24,10 @@ func drive(ctx context.Context, a loadArgs, commit func(ctx context.Context, cli
 	var wg sync.WaitGroup
 	took := make([][]time.Duration, a.Clients)
 	errs := make([]error, a.Clients)
-	began := time.Now()
+	start := time.Now()
 	for c := range a.Clients {
 		wg.Go(func() {
-			for errs[c] == nil && time.Since(began) < a.For {
+			for errs[c] == nil && time.Since(start) < a.For {
 				t := time.Now()
 				ok, err := commit(ctx, c)
 				errs[c] = err
@@ -38,7 +38,7 @@ func drive(ctx context.Context, a loadArgs, commit func(ctx context.Context, cli
 		})
 	}
 	wg.Wait()
-	elapsed := time.Since(began)
+	elapsed := time.Since(start)
 	var all []time.Duration
 	for _, t := range took {
 		all = append(all, t...)

@@ -76,11 +76,11 @@ func failOver(ctx context.Context, load string, sys Peer) (took time.Duration, e
 	killed := time.Now()
 	sys.Process(leader).Kill()
 	for {
-		begun, answered, err := probe.next(ctx)
+		start, answered, err := probe.next(ctx)
 		if err != nil {
 			return 0, err
 		}
-		if begun.After(killed) {
+		if start.After(killed) {
 			took = answered.Sub(killed)
 			break
 		}

@@ -80,11 +80,11 @@ func measureCommand(ctx context.Context, r *run, admin *client.Client, agents in
 			{&process, func() error { return runProgram(ctx, admin, "true", agents) }},
 			{&alone, func() error { return runProgram(ctx, admin, noProcess, agents) }},
 		} {
-			began := time.Now()
+			start := time.Now()
 			if err := side.do(); err != nil {
 				return err
 			}
-			*side.samples = append(*side.samples, time.Since(began).Seconds()*1000)
+			*side.samples = append(*side.samples, time.Since(start).Seconds()*1000)
 		}
 	}
 	r.add(Compare(rowCommand, same, bare, AtMost(commandBar)))

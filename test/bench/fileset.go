@@ -96,11 +96,11 @@ func (f fileSet) timeRepair(n int, repair func() error) (float64, error) {
 	if err := errors.Join(err, f.damage(n)); err != nil {
 		return 0, err
 	}
-	began := time.Now()
+	start := time.Now()
 	if err := repair(); err != nil {
 		return 0, err
 	}
-	took := time.Since(began)
+	elapsed := time.Since(start)
 	after, err := f.verify()
 	if err != nil {
 		return 0, err
@@ -114,5 +114,5 @@ func (f fileSet) timeRepair(n int, repair func() error) (float64, error) {
 	if written > n {
 		return 0, fmt.Errorf("%d files were written, but %d were damaged", written, n)
 	}
-	return took.Seconds() * 1000, nil
+	return elapsed.Seconds() * 1000, nil
 }

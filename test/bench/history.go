@@ -150,8 +150,8 @@ type aging struct {
 // age runs the workload on a copy of the node's state, up to now.
 func (r *run) age(ctx context.Context, l lone, a aging) (err error) {
 	days := pick(r, agedDays, 3)
-	began := time.Now()
-	store, err := fleetseed.Open(ctx, l.Site, r.bin, a.options, began.AddDate(0, 0, -days))
+	start := time.Now()
+	store, err := fleetseed.Open(ctx, l.Site, r.bin, a.options, start.AddDate(0, 0, -days))
 	if err != nil {
 		return err
 	}
@@ -159,7 +159,7 @@ func (r *run) age(ctx context.Context, l lone, a aging) (err error) {
 	aged, err := fleetseed.NewAged(ctx, store, fleetOrg, a.hosts, a.planned)
 	for day := 1; day <= days && err == nil; day++ {
 		if day%10 == 1 {
-			r.log("%s: day %d of %d hosts, after %d MiB of log", time.Since(began).Round(time.Second), day, a.hosts, store.LogBytes()/mebibyte)
+			r.log("%s: day %d of %d hosts, after %d MiB of log", time.Since(start).Round(time.Second), day, a.hosts, store.LogBytes()/mebibyte)
 		}
 		if err = aged.Day(ctx); err == nil && a.after != nil {
 			err = a.after(day, store)
@@ -277,11 +277,11 @@ func runLarge(ctx context.Context, r *run) error {
 		if err := r.addPeak(rowLargeRestore, l); err != nil {
 			return err
 		}
-		took, err := l.restart(ctx)
+		elapsed, err := l.restart(ctx)
 		if err != nil {
 			return err
 		}
-		r.add(Against(rowLargeRestart, took.Seconds(), AtMost(10)))
+		r.add(Against(rowLargeRestart, elapsed.Seconds(), AtMost(10)))
 		log, err := os.ReadFile(filepath.Join(l.node.Dir, "log"))
 		if err != nil {
 			return err

@@ -39,7 +39,7 @@ func (c *crowd) measureOverload(ctx context.Context) error {
 	if _, err := c.ask(ctx, "reset"); err != nil {
 		return err
 	}
-	began := time.Now()
+	start := time.Now()
 	starved, err := c.starve(ctx, victim)
 	if err != nil {
 		return err
@@ -49,7 +49,7 @@ func (c *crowd) measureOverload(ctx context.Context) error {
 	c.result(Against(rowAgentsDropped, float64(counts.lost()-moved), AtMost(0)),
 		"%d agents had to move; %d of %d were connected when the starvation ended", moved, starved.Connected, c.enrolled)
 	if failed == nil {
-		c.result(Against(rowAgentsReturn, time.Since(began).Seconds(), AtMost(returnBar)),
+		c.result(Against(rowAgentsReturn, time.Since(start).Seconds(), AtMost(returnBar)),
 			"with %s of starvation, nodes on one core; %d attempts to connect", pick(c.run, starveFor, time.Second), counts.Dials)
 	}
 	return failed

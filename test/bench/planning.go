@@ -57,11 +57,11 @@ func runPlanning(ctx context.Context, r *run) (err error) {
 	}
 	defer func() { err = errors.Join(err, s.Stop()) }()
 	f := &fleet{site: s, bin: r.bin, hosts: hosts}
-	began := time.Now()
+	start := time.Now()
 	if err := f.create(ctx); err != nil {
 		return fmt.Errorf("making the fleet: %w", err)
 	}
-	r.log("made %d hosts in %s", hosts, time.Since(began).Round(time.Second))
+	r.log("made %d hosts in %s", hosts, time.Since(start).Round(time.Second))
 	var answers, cpus, before, during []float64
 	for i := range pick(r, 5, 1) {
 		m, err := f.round(ctx, 8000+2*i)

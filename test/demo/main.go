@@ -97,7 +97,7 @@ type step struct {
 func (d *demo) runSteps(ctx context.Context, steps []step) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, runTimeout, fmt.Errorf("the demonstration took longer than %s", runTimeout))
 	defer cancel()
-	began := time.Now()
+	start := time.Now()
 	for i, s := range steps {
 		fmt.Fprintf(d.out, "%2d. %s ... ", i+1, s.title)
 		at := time.Now()
@@ -111,7 +111,7 @@ func (d *demo) runSteps(ctx context.Context, steps []step) error {
 		}
 		fmt.Fprintf(d.out, "%.1f s\n    %s\n", time.Since(at).Seconds(), strings.ReplaceAll(strings.TrimSpace(checked), "\n", "\n    "))
 	}
-	fmt.Fprintf(d.out, "\n%d steps, each checked in the API and on disk, in %.1f s\n", len(steps), time.Since(began).Seconds())
+	fmt.Fprintf(d.out, "\n%d steps, each checked in the API and on disk, in %.1f s\n", len(steps), time.Since(start).Seconds())
 	return nil
 }
 

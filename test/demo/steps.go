@@ -270,7 +270,7 @@ func (d *demo) drift(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	took := time.Since(at)
+	elapsed := time.Since(at)
 	if found.Application != app || found.Name != "motd" {
 		return "", fmt.Errorf("the drift is that of %s/%s", found.Application, found.Name)
 	}
@@ -282,7 +282,7 @@ func (d *demo) drift(ctx context.Context) (string, error) {
 		return "", err
 	}
 	diff, err := d.muster(ctx, "drift list "+a.Host+" --diff", "+- eve")
-	return fmt.Sprintf("reported after %.2f s, without a scan\n%s%s", took.Seconds(), hosts, diff), err
+	return fmt.Sprintf("reported after %.2f s, without a scan\n%s%s", elapsed.Seconds(), hosts, diff), err
 }
 
 // muster runs a command of the command line, and returns it with its output, which must contain want.
@@ -366,7 +366,7 @@ func (d *demo) killLeader(ctx context.Context) (string, error) {
 	if err := d.setGreeting(ctx, other, "settings.update", greeting); err != nil {
 		return "", err
 	}
-	took := time.Since(at)
+	elapsed := time.Since(at)
 	for _, a := range d.agents {
 		if err := onDisk(a, motdPath, wantMotd(a, greeting)); err != nil {
 			return "", err
@@ -380,5 +380,5 @@ func (d *demo) killLeader(ctx context.Context) (string, error) {
 		return "", err
 	}
 	return fmt.Sprintf("%s was killed, %s leads; the change was on both machines %.1f s later, each script ran once more",
-		d.site.Nodes[leader].Name, d.site.Nodes[now].Name, took.Seconds()), nil
+		d.site.Nodes[leader].Name, d.site.Nodes[now].Name, elapsed.Seconds()), nil
 }

@@ -66,7 +66,7 @@ func prepare(ctx context.Context, driver string) error {
 func run(ctx context.Context, repository, driver string, out io.Writer) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, runTimeout)
 	defer cancel()
-	began := time.Now()
+	start := time.Now()
 	dir, err := os.MkdirTemp("", "muster-demo-")
 	if err != nil {
 		return err
@@ -108,7 +108,7 @@ func run(ctx context.Context, repository, driver string, out io.Writer) (err err
 	if err := cmd.Run(); err != nil {
 		return fmt.Errorf("%w\nthe log of the node ends with:\n%s", err, l.site.Nodes[0].Tail())
 	}
-	fmt.Fprintf(out, "\n%s in %.0f s\n", did, time.Since(began).Seconds())
+	fmt.Fprintf(out, "\n%s in %.0f s\n", did, time.Since(start).Seconds())
 	return nil
 }
 

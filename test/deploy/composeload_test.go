@@ -37,13 +37,13 @@ func (w *composeWriter) during(name string, do func()) {
 			tick := time.NewTicker(100 * time.Millisecond)
 			defer tick.Stop()
 			for k := 0; ctx.Err() == nil; k++ {
-				began := time.Now()
+				start := time.Now()
 				if _, err := c.CreateOrganization(w.t.Context(), model.Organization{Name: fmt.Sprintf("%s-%d-%d", name, i, k)}); err != nil {
 					w.t.Errorf("%s: a write failed: %v", name, err)
 				} else {
 					w.wrote.Add(1)
 				}
-				slowest = max(slowest, time.Since(began))
+				slowest = max(slowest, time.Since(start))
 				<-tick.C
 			}
 			w.t.Logf("%s: the slowest write took %s", name, slowest.Round(time.Millisecond))

@@ -86,12 +86,12 @@ func (r *composeRig) try(ctx context.Context, script string) (string, error) {
 // sh runs a script that must succeed.
 func (r *composeRig) sh(script string) string {
 	r.t.Helper()
-	began := time.Now()
+	start := time.Now()
 	out, err := r.try(r.t.Context(), script)
 	if err != nil {
 		r.t.Fatalf("%s: %v\n%s", script, err, out)
 	}
-	r.t.Logf("%5.1f s  %.70s", time.Since(began).Seconds(), strings.ReplaceAll(script, "\n", "; "))
+	r.t.Logf("%5.1f s  %.70s", time.Since(start).Seconds(), strings.ReplaceAll(script, "\n", "; "))
 	return out
 }
 

@@ -48,9 +48,9 @@ func TestKubernetes(t *testing.T) {
 		{"lose the volumes of the first three of five", s.loseFounders},
 		{"install with RabbitMQ", s.installWithRabbitMQ},
 	} {
-		began := time.Now()
+		start := time.Now()
 		step.run()
-		t.Logf("%s: %.0f s", step.name, time.Since(began).Seconds())
+		t.Logf("%s: %.0f s", step.name, time.Since(start).Seconds())
 	}
 }
 
@@ -167,17 +167,17 @@ func (s *kubeSite) underWrites(f func()) {
 			for i, tick := 0, time.Tick(200*time.Millisecond); ctx.Err() == nil; i++ {
 				<-tick
 				key := fmt.Sprintf("k%d_%d_%d", before, writer, i)
-				began := time.Now()
+				start := time.Now()
 				err := c.Call(s.t.Context(), kubeSettings("settings.create", map[string]any{"key": key, "value": i}), nil)
-				if took := time.Since(began); took > 3*time.Second {
-					s.t.Logf("the write at %s took %.1f s", began.Format(time.StampMilli), took.Seconds())
+				if elapsed := time.Since(start); elapsed > 3*time.Second {
+					s.t.Logf("the write at %s took %.1f s", start.Format(time.StampMilli), elapsed.Seconds())
 				}
 				mu.Lock()
-				slowest = max(slowest, time.Since(began))
+				slowest = max(slowest, time.Since(start))
 				if err == nil {
 					s.written = append(s.written, key)
 				} else {
-					errs = append(errs, fmt.Errorf("%s: %w", began.Format(time.StampMilli), err))
+					errs = append(errs, fmt.Errorf("%s: %w", start.Format(time.StampMilli), err))
 				}
 				mu.Unlock()
 			}
@@ -244,12 +244,12 @@ func (s *kubeSite) evict() {
 func (s *kubeSite) deleteAllPods() {
 	s.sh(`kubectl -n muster patch secret muster -p "stringData: {join-secret: x$(openssl rand -hex 32)}"`)
 	s.replaced("status.podIP", func() {
-		began := time.Now()
+		start := time.Now()
 		s.sh("kubectl -n muster delete pods --all")
 		s.waitHealthy(3)
-		took := time.Since(began)
-		s.t.Logf("healthy %.0f s after all pods were deleted", took.Seconds())
-		if limit := 3 * time.Minute; took > limit { // an idle machine needs less than one
+		elapsed := time.Since(start)
+		s.t.Logf("healthy %.0f s after all pods were deleted", elapsed.Seconds())
+		if limit := 3 * time.Minute; elapsed > limit { // an idle machine needs less than one
 			s.t.Errorf("that is more than %s", limit)
 		}
 	})

@@ -57,9 +57,9 @@ func TestOneAccountCannotExhaustANode(t *testing.T) {
 	slowest := map[string]time.Duration{}
 	rounds := 0
 	timed := func(what string, f func()) {
-		began := time.Now()
+		start := time.Now()
 		f()
-		slowest[what] = max(slowest[what], time.Since(began))
+		slowest[what] = max(slowest[what], time.Since(start))
 	}
 	for ; !ended.Load(); rounds++ {
 		timed("a change on a host, and its event at a webhook", func() {
@@ -75,9 +75,9 @@ func TestOneAccountCannotExhaustANode(t *testing.T) {
 			}
 		})
 	}
-	for what, took := range slowest {
-		t.Logf("%s: at most %s in %d rounds", what, took.Round(time.Millisecond), rounds)
-		if took > time.Second {
+	for what, elapsed := range slowest {
+		t.Logf("%s: at most %s in %d rounds", what, elapsed.Round(time.Millisecond), rounds)
+		if elapsed > time.Second {
 			t.Errorf("%s took too long", what)
 		}
 	}
@@ -250,9 +250,9 @@ func (e *exhauster) attacks() []attack {
 func (e *exhauster) run() {
 	all := e.attacks()
 	for _, a := range all {
-		began := time.Now()
+		start := time.Now()
 		e.repeat(aloneFor, a)
-		e.t.Logf("after %s of %s: %d MiB", time.Since(began).Round(time.Second), a.what, resident(e.t, e.site.Nodes[0].Pid())>>20)
+		e.t.Logf("after %s of %s: %d MiB", time.Since(start).Round(time.Second), a.what, resident(e.t, e.site.Nodes[0].Pid())>>20)
 	}
 	e.repeat(togetherFor, all...)
 	e.mu.Lock()
@@ -280,12 +280,12 @@ func (e *exhauster) repeat(least time.Duration, attacks ...attack) {
 			})
 		}
 	}
-	began := time.Now()
+	start := time.Now()
 	first := attacks[0]
 	err := poll.Wait(ctx, fmt.Sprintf("%s to get the status %d", first.what, first.status), limit, func(context.Context) (bool, error) {
 		e.mu.Lock()
 		defer e.mu.Unlock()
-		return e.seen[first.what][first.status] > 0 && time.Since(began) > least, nil
+		return e.seen[first.what][first.status] > 0 && time.Since(start) > least, nil
 	})
 	if err != nil {
 		e.t.Error(err)

@@ -58,10 +58,10 @@ func TestHostileOrganizationDelaysNoOther(t *testing.T) {
 	attack := q.attack()
 	during := q.measure()
 	attack()
-	for what, was := range before {
-		t.Logf("%s: %s quiet, %s under attack", what, was.Round(time.Millisecond), during[what].Round(time.Millisecond))
-		if most := 3 * max(was, latencyFloor); during[what] > most {
-			t.Errorf("%s: %s under attack, and %s on a quiet cluster", what, during[what].Round(time.Millisecond), was.Round(time.Millisecond))
+	for what, old := range before {
+		t.Logf("%s: %s quiet, %s under attack", what, old.Round(time.Millisecond), during[what].Round(time.Millisecond))
+		if most := 3 * max(old, latencyFloor); during[what] > most {
+			t.Errorf("%s: %s under attack, and %s on a quiet cluster", what, during[what].Round(time.Millisecond), old.Round(time.Millisecond))
 		}
 	}
 	for _, n := range q.site.Nodes {
@@ -107,23 +107,23 @@ func (q *quiet) measure() map[string]time.Duration {
 	q.t.Helper()
 	all := map[string][]time.Duration{}
 	for range rounds {
-		began := time.Now()
+		start := time.Now()
 		q.port++
 		q.set("host", q.settingOp(), q.params("host", "web1", "key", "port"), "port", fmt.Sprint(q.port))
 		select {
 		case <-q.events:
-			all["an event at a webhook"] = append(all["an event at a webhook"], time.Since(began))
+			all["an event at a webhook"] = append(all["an event at a webhook"], time.Since(start))
 		case <-time.After(limit):
 			q.t.Fatal("the webhook got no event")
 		}
 		q.waitForChanges("web1")
-		all["a change on a host"] = append(all["a change on a host"], time.Since(began))
+		all["a change on a host"] = append(all["a change on a host"], time.Since(start))
 		q.users++
 		name := fmt.Sprint("user", q.users)
 		q.call(client.Op{Name: "users.create", Body: map[string]any{"username": name, "password": name + "-password"}}, nil)
-		began = time.Now()
+		start = time.Now()
 		q.login(name)
-		all["a first login"] = append(all["a first login"], time.Since(began))
+		all["a first login"] = append(all["a first login"], time.Since(start))
 	}
 	out := map[string]time.Duration{}
 	for what, took := range all {

@@ -96,9 +96,9 @@ func testKill(t *testing.T, trials int) {
 		r.killedMidChange = 0
 		// On a busy machine, many kills come after the end of the change.
 		for i := 0; i < trials || (r.killedMidChange < trials/2 && i < 200); i++ {
-			began := time.Now()
+			start := time.Now()
 			n := r.runTrial(v.name, i, v.find)
-			t.Logf("%s, trial %d: %.1f s, %d interrupted", v.name, i, time.Since(began).Seconds(), n)
+			t.Logf("%s, trial %d: %.1f s, %d interrupted", v.name, i, time.Since(start).Seconds(), n)
 			interrupted += n
 			if n > 0 && v.name != "agent" {
 				t.Errorf("%s, trial %d: a step was interrupted although the agent lived", v.name, i)

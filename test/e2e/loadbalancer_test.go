@@ -339,10 +339,10 @@ func (r *lbRig) waitForDrift(at time.Time, kind, name string) (model.ComplianceE
 	if err != nil {
 		r.t.Fatal(err)
 	}
-	took := time.Since(at)
-	r.t.Logf("the drift of %s was reported after %s", name, took.Round(time.Millisecond))
+	elapsed := time.Since(at)
+	r.t.Logf("the drift of %s was reported after %s", name, elapsed.Round(time.Millisecond))
 	r.waitState(lbHost, model.HostError)
-	return e, took
+	return e, elapsed
 }
 
 // checkDriftTime checks the shortest time until drift was reported.
@@ -385,8 +385,8 @@ func (r *lbRig) stopService() (model.ComplianceError, time.Duration) {
 func (r *lbRig) serviceDrifts() {
 	best := limit
 	for _, repair := range []string{"enable", "update", "restart"} {
-		e, took := r.stopService()
-		best = min(best, took)
+		e, elapsed := r.stopService()
+		best = min(best, elapsed)
 		var is, should struct{ Running *bool }
 		if err := errors.Join(json.Unmarshal(e.CurrentState, &is), json.Unmarshal(e.ExpectedState, &should)); err != nil {
 			r.t.Fatal(err)
@@ -409,8 +409,8 @@ func (r *lbRig) fileDrifts() {
 	for tries := 0; best > driftLimit && tries < 4; tries++ {
 		at := time.Now()
 		r.write(lbConf, "# changed by hand\n"+string(good))
-		e, took := r.waitForDrift(at, "files", "nginx.conf")
-		best = min(best, took)
+		e, elapsed := r.waitForDrift(at, "files", "nginx.conf")
+		best = min(best, elapsed)
 		if bytes.Equal(e.CurrentState, e.ExpectedState) || len(e.CurrentState) < 3 {
 			r.t.Errorf("observed %s, expected %s", e.CurrentState, e.ExpectedState)
 		}
@@ -480,8 +480,8 @@ func (r *lbRig) reboot() {
 	r.checkInboundBlocked()
 	best := limit
 	for tries := 0; best > driftLimit && tries < 4; tries++ {
-		_, took := r.stopService()
-		best = min(best, took)
+		_, elapsed := r.stopService()
+		best = min(best, elapsed)
 		r.runLiveAction("host.applications.services.update", "svc", "nginx")
 	}
 	r.checkDriftTime("the service after the reboot", best)

@@ -287,7 +287,7 @@ func TestTwoHundredMachinesSurviveThreeLeaderKills(t *testing.T) {
 	connect("test:///default?socket=/run/absent") // so that all jobs begin at the same moment
 	r.forHosts(hosts, client.Op{Name: "host.instance.set", Body: struct{}{}})
 	connect("test:///default")
-	began := time.Now()
+	start := time.Now()
 	var ids []string
 	reached := func(machines int, steps ...string) func([]model.Machine) bool {
 		return func(work []model.Machine) bool {
@@ -314,9 +314,9 @@ func TestTwoHundredMachinesSurviveThreeLeaderKills(t *testing.T) {
 	}
 	r.waitForWork("all machines to run", reached(hosts, "enroll"))
 	r.wantOnly("test", ids...)
-	t.Logf("%d machines run after %s", len(ids), time.Since(began))
+	t.Logf("%d machines run after %s", len(ids), time.Since(start))
 	r.forHosts(hosts, client.Op{Name: "host.instance.delete"})
 	r.waitForWork("the destruction", noWork)
 	r.wantOnly("test")
-	t.Logf("nothing is left after %s", time.Since(began))
+	t.Logf("nothing is left after %s", time.Since(start))
 }

@@ -62,9 +62,9 @@ func (r *copyRig) upload(bytes int64, command string) *exec.Cmd {
 func TestSessionCopiesFasterThan20MBPerSecond(t *testing.T) {
 	const size = 200e6
 	cmd := startCopyRig(t).upload(size, "wc -c")
-	began := time.Now()
+	start := time.Now()
 	out, err := cmd.CombinedOutput()
-	rate := size / 1e6 / time.Since(began).Seconds()
+	rate := size / 1e6 / time.Since(start).Seconds()
 	t.Logf("%.1f MB/s, with the start of the session", rate)
 	if err != nil || string(out) != "200000000\n" || rate <= 20 {
 		t.Errorf("%v: %s", err, out)
@@ -96,10 +96,10 @@ func TestSessionOnSlowLinkDoesNotDelayOrders(t *testing.T) {
 	var times []time.Duration
 	for n := range 11 {
 		waitForMore()
-		began := time.Now()
+		start := time.Now()
 		r.call(client.Op{Name: "settings.bulk", Level: "host", Params: r.params("host", "web1"), Query: url.Values{"wait": {"1m"}},
 			Body: map[string]any{"newOrUpdatedSettings": []any{map[string]any{"key": "n", "value": n + 1}}}}, nil)
-		times = append(times, time.Since(began))
+		times = append(times, time.Since(start))
 		if got, _ := os.ReadFile(filepath.Join(r.root, "f")); string(got) != fmt.Sprint(n+1) {
 			t.Fatalf("the file has %q", got)
 		}

@@ -98,7 +98,7 @@ func (r *rig) changesOf(org string) (n int) {
 // expectSameUsageAfter compares the usage of two organizations with one host each before and after a kill, and returns the kill's result.
 func (r *rig) expectSameUsageAfter(kill func() func()) (restart func()) {
 	var before []model.Usage
-	began := time.Now().Add(-limit) // a sample may be late
+	start := time.Now().Add(-limit) // a sample may be late
 	r.until("the hosts to be counted", func() bool {
 		before = r.usage()
 		return len(before) >= 2 && before[len(before)-1].PeakHosts+before[len(before)-2].PeakHosts == 2
@@ -106,7 +106,7 @@ func (r *rig) expectSameUsageAfter(kill func() func()) (restart func()) {
 	restart = kill()
 	after := r.usage()
 	const sampled = 5 * time.Minute // bytes are sampled, and hours and days begin, at its multiples
-	if len(after) == len(before) && !began.Truncate(sampled).Equal(time.Now().Truncate(sampled)) {
+	if len(after) == len(before) && !start.Truncate(sampled).Equal(time.Now().Truncate(sampled)) {
 		for i := range after {
 			after[i].Bytes = min(after[i].Bytes, before[i].Bytes)
 			after[i].HostHours = min(after[i].HostHours, before[i].HostHours)

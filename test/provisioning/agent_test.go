@@ -285,9 +285,9 @@ func (s *siteRig) checkOrderDuringSlowCopy(inNetwork string, agent *site.Agent) 
 	}
 	s.wait(func() error { return lacks(fmt.Sprint(sent() > 1<<20), "true") })
 	before := sent()
-	began := time.Now()
+	start := time.Now()
 	during := s.fastestOrder(agent, idle+200*time.Millisecond)
-	rate := float64(sent()-before) * 8 / 1e6 / time.Since(began).Seconds()
+	rate := float64(sent()-before) * 8 / 1e6 / time.Since(start).Seconds()
 	s.t.Logf("an order took %s on the idle link, and %s during a copy at %.1f Mbit/s", idle, during, rate)
 	if during > idle+200*time.Millisecond || rate < 2 {
 		s.t.Error("want an order that is at most 200 ms late while the link is busy")

@@ -102,7 +102,7 @@ func (l *lab) filesOf(i int, pattern string) []string {
 
 // pauseWhen stops node i with SIGSTOP at a moment when it has such a file, and reports whether one came in time.
 func (l *lab) pauseWhen(i int, pattern string, timeout time.Duration) bool {
-	for began := time.Now(); time.Since(began) < timeout; sleep(l.t, 200*time.Microsecond) {
+	for start := time.Now(); time.Since(start) < timeout; sleep(l.t, 200*time.Microsecond) {
 		if len(l.filesOf(i, pattern)) == 0 {
 			continue
 		}

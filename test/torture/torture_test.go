@@ -47,7 +47,7 @@ func TestTorture(t *testing.T) {
 	}
 	r := rand.New(rand.NewPCG(seed, 0))
 	l := newLab(t, testenv.Programs(t))
-	for began, round := time.Now(), 1; round == 1 || time.Since(began) < duration; round++ {
+	for start, round := time.Now(), 1; round == 1 || time.Since(start) < duration; round++ {
 		l.round(fmt.Sprint("round", round), r, hold)
 	}
 }
@@ -86,13 +86,13 @@ func (l *lab) inject(c *clients, f fault, hold time.Duration) {
 	l.t.Helper()
 	l.waitForWrite(c, time.Now())
 	term := l.term()
-	began := time.Now()
+	start := time.Now()
 	end := f.do(l, c)
-	l.t.Logf("%s: %s", began.UTC().Format("15:04:05.000"), f.name)
+	l.t.Logf("%s: %s", start.UTC().Format("15:04:05.000"), f.name)
 	sleep(l.t, hold)
 	effect := end()
 	healed := time.Now()
-	silent := c.longestGap(began, healed)
+	silent := c.longestGap(start, healed)
 	write := l.waitForWrite(c, healed)
 	l.waitReady()
 	ready := time.Since(healed)
@@ -101,7 +101,7 @@ func (l *lab) inject(c *clients, f fault, hold time.Duration) {
 	c.checkFiles(recentFiles)
 	terms := l.term() - term
 	l.t.Logf("%-40s %4.1f s; longest without a write %5d ms, after its end %5d ms, all ready %5d ms; %d terms; effect %d; %d acknowledged, %d lost",
-		f.name, healed.Sub(began).Seconds(), silent.Milliseconds(), write.Milliseconds(), ready.Milliseconds(), terms, effect, acked, lost)
+		f.name, healed.Sub(start).Seconds(), silent.Milliseconds(), write.Milliseconds(), ready.Milliseconds(), terms, effect, acked, lost)
 	if effect == 0 {
 		l.t.Errorf("%s had no effect, so nothing was tested", f.name)
 	}

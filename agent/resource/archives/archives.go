@@ -229,32 +229,32 @@ func (c *Collection) Record(ctx context.Context, id string, _ json.RawMessage, _
 
 // Restore implements resource.Restorer.
 func (c *Collection) Restore(ctx context.Context, id string, r resource.Release) (resource.Plan, error) {
-	was := original{Archive: collection.Archive{Ensure: resource.Absent}}
+	old := original{Archive: collection.Archive{Ensure: resource.Absent}}
 	p := resource.Plan{Effect: resource.Removed, Detail: "its members"}
 	unchanged := resource.Plan{Effect: resource.Missing}
 	if r.Exists && !r.Purge {
-		was.Ensure = ""
-		if err := r.Decode(&was); err != nil {
+		old.Ensure = ""
+		if err := r.Decode(&old); err != nil {
 			return p, err
 		}
-		if _, err := os.Stat(c.storeOf(id).path(was.Checksum)); errors.Is(err, fs.ErrNotExist) {
+		if _, err := os.Stat(c.storeOf(id).path(old.Checksum)); errors.Is(err, fs.ErrNotExist) {
 			return resource.InUse("the archive that was there before is no longer kept"), nil
 		}
 		p = resource.Plan{Effect: resource.Restored, Detail: "the earlier archive"}
 		unchanged = resource.Unchanged()
 	}
-	d, err := c.compare(ctx, id, was.Archive)
-	if err == nil && r.Undo && len(was.Edits) > 0 {
-		if edits, _ := d.Observed["edits"].([]string); len(d.Observed) == 1 && slices.Equal(edits, was.Edits) {
+	d, err := c.compare(ctx, id, old.Archive)
+	if err == nil && r.Undo && len(old.Edits) > 0 {
+		if edits, _ := d.Observed["edits"].([]string); len(d.Observed) == 1 && slices.Equal(edits, old.Edits) {
 			return unchanged, nil // the step failed before it wrote anything
 		}
-		p.Lost = "edits by hand are lost: " + strings.Join(was.Edits, ", ")
+		p.Lost = "edits by hand are lost: " + strings.Join(old.Edits, ", ")
 		unchanged.Lost = p.Lost
 	}
 	if err != nil || d.Empty() {
 		return unchanged, err
 	}
-	p.Do = func(ctx context.Context) error { return c.apply(ctx, id, was.Archive) }
+	p.Do = func(ctx context.Context) error { return c.apply(ctx, id, old.Archive) }
 	have, err := c.storeOf(id).load()
 	if err == nil && p.Effect == resource.Removed {
 		p.Files = c.listRemovable(have)

@@ -73,8 +73,8 @@ func (c *Collection) obtain(ctx context.Context, s store, a collection.Archive, 
 	keep := func(r io.Reader) error {
 		sum := newHash(checksum)
 		return s.put(io.TeeReader(&bounded{ctx, r, maxSize(a)}, sum), func() (string, error) {
-			if got := checksumOf(sum); got != checksum {
-				return "", fmt.Errorf("its checksum is %s, not %s: find out why, then correct source or checksum", got, checksum)
+			if result := checksumOf(sum); result != checksum {
+				return "", fmt.Errorf("its checksum is %s, not %s: find out why, then correct source or checksum", result, checksum)
 			}
 			return checksum, nil
 		})

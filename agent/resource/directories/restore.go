@@ -60,21 +60,21 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 	if !r.Exists || (r.Added && r.Package == "") { // data that stays keeps its protection
 		return p, nil
 	}
-	var was sys.Attr
-	if err := r.Decode(&was); err != nil {
+	var old sys.Attr
+	if err := r.Decode(&old); err != nil {
 		return p, err
 	}
 	is := posix.AttrOf(c.sys, i)
 	to := is
 	all := r.PutsBack() // it came back as the parent of something else
 	if all || r.States("owner") {
-		to.UID = was.UID
+		to.UID = old.UID
 	}
 	if all || r.States("group") {
-		to.GID = was.GID
+		to.GID = old.GID
 	}
 	if all || r.States("mode") {
-		to.Perm = was.Perm
+		to.Perm = old.Perm
 	}
 	if to == is {
 		return p, nil
@@ -86,13 +86,13 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 
 // planCreation plans to make a directory again that was removed.
 func (c *Collection) planCreation(id string, r resource.Release) (resource.Plan, error) {
-	var was sys.Attr
-	err := r.Decode(&was)
+	var old sys.Attr
+	err := r.Decode(&old)
 	return resource.Plan{Effect: resource.Restored, Detail: "it was removed", Do: func(context.Context) error {
 		if err := c.sys.MkdirAll(path.Dir(id)); err != nil {
 			return err
 		}
-		return c.sys.Mkdir(id, was)
+		return c.sys.Mkdir(id, old)
 	}}, err
 }
 
@@ -204,6 +204,6 @@ func (s *search) fromSkeleton(ctx context.Context, rel string, i sys.Info) bool 
 		return i.Type.IsDir()
 	}
 	is, err := s.sys.Digest(ctx, name)
-	was, sourceErr := s.sys.Digest(ctx, source)
-	return err == nil && sourceErr == nil && is == was
+	old, sourceErr := s.sys.Digest(ctx, source)
+	return err == nil && sourceErr == nil && is == old
 }

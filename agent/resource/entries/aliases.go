@@ -98,10 +98,10 @@ func (k hosts) take(ctx context.Context, id, alias string) error {
 
 // giveBack restores a line from which an alias was taken. If the rest of that line was edited, the alias gets a line of its own.
 func (k hosts) giveBack(ctx context.Context, id, alias string, index int, line string) error {
-	was := parseHostsLine(line, alias)
-	rest := was.format(was.others)
+	previous := parseHostsLine(line, alias)
+	rest := previous.format(previous.others)
 	found, err := k.editor.Lines(aliasPart(id, alias))
-	if err != nil || slices.ContainsFunc(found, func(l string) bool { return parseHostsLine(l, alias).address == was.address }) {
+	if err != nil || slices.ContainsFunc(found, func(l string) bool { return parseHostsLine(l, alias).address == previous.address }) {
 		return err
 	}
 	if f, err := k.editor.Get(textfile.AllLines(hostsFile)); err != nil || !f.Exists {
@@ -113,7 +113,7 @@ func (k hosts) giveBack(ctx context.Context, id, alias string, index int, line s
 	}
 	return k.editor.Edit(ctx, p, func(old []string) []string {
 		if len(old) == 0 && rest != "" {
-			return []string{hostsLine{address: was.address}.format([]string{alias})}
+			return []string{hostsLine{address: previous.address}.format([]string{alias})}
 		}
 		return append([]string{line}, old[min(1, len(old)):]...)
 	})

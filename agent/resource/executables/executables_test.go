@@ -77,8 +77,8 @@ func TestTimeout(t *testing.T) {
 		if !errors.Is(err, context.DeadlineExceeded) || errors.As(err, &exit) || !strings.Contains(err.Error(), "longer than its timeout of "+limit.String()) {
 			t.Errorf("error = %v", err)
 		}
-		if took := time.Since(start); took > limit+time.Minute {
-			t.Errorf("a timeout of %s ended it after %s", limit, took)
+		if elapsed := time.Since(start); elapsed > limit+time.Minute {
+			t.Errorf("a timeout of %s ended it after %s", limit, elapsed)
 		}
 		if out.Stdout == "begun\n" {
 			return

@@ -278,13 +278,13 @@ func (c *Collection) Record(ctx context.Context, id string, _ json.RawMessage, c
 
 // Restore implements resource.Restorer. Undoing also puts back edits of the table: they may be what kept the machine reachable.
 func (c *Collection) Restore(ctx context.Context, id string, r resource.Release) (p resource.Plan, err error) {
-	var was *collection.Firewall
+	var old *collection.Firewall
 	var load []byte
 	if r.Undo {
 		load, err = r.Copies.Copy(r.Copy)
 	}
 	if !r.Purge {
-		err = errors.Join(err, r.Decode(&was))
+		err = errors.Join(err, r.Decode(&old))
 	}
 	if err != nil {
 		return p, err
@@ -292,12 +292,12 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 	err = c.with(ctx, func(f found) error {
 		is, stored := f.sets[id]
 		switch {
-		case was == nil && !stored && !r.Undo && !strings.Contains(f.listing, comment(id)):
+		case old == nil && !stored && !r.Undo && !strings.Contains(f.listing, comment(id)):
 			p.Effect = resource.Missing
 			return nil
-		case was == nil:
+		case old == nil:
 			p.Effect = resource.Removed
-		case reflect.DeepEqual(is, *was) && !r.Undo:
+		case reflect.DeepEqual(is, *old) && !r.Undo:
 			p = resource.Unchanged()
 			return nil
 		default:
@@ -305,7 +305,7 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 			p.Detail = "rules"
 		}
 		p.Do = func(ctx context.Context) error {
-			return c.with(ctx, func(f found) error { return c.write(ctx, f.sets, id, was, string(load)) })
+			return c.with(ctx, func(f found) error { return c.write(ctx, f.sets, id, old, string(load)) })
 		}
 		return nil
 	})

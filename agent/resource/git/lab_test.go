@@ -58,9 +58,9 @@ func TestUndoReportsNewOwnerAndRemovedCheckout(t *testing.T) {
 	d := start(t)
 	d.Apply(at("v1"))
 	c := New(d.Machine)
-	was, err := c.Record(t.Context(), d.ID, nil, nil)
+	old, err := c.Record(t.Context(), d.ID, nil, nil)
 	d.Must(err)
-	undo := resource.Release{History: resource.History{Original: was}, Undo: true}
+	undo := resource.Release{History: resource.History{Original: old}, Undo: true}
 	for _, step := range []struct{ script, lost string }{{"true", ""}, {"chown -R nobody app", "it keeps its new owner"}, {"rm -r app/.git", "it was removed"}} {
 		d.Sh(step.script)
 		if p, err := c.Restore(t.Context(), d.ID, undo); err != nil || p.Lost != step.lost {

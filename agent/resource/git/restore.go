@@ -32,11 +32,11 @@ func (c *Collection) Record(ctx context.Context, id string, _ json.RawMessage, _
 	if err != nil {
 		return resource.Original{}, err
 	}
-	was := original{Position: co.position, Work: co.localWork()}
+	old := original{Position: co.position, Work: co.localWork()}
 	if co.directory != nil {
-		was.Directory = new(posix.AttrOf(c.sys, *co.directory))
+		old.Directory = new(posix.AttrOf(c.sys, *co.directory))
 	}
-	o, err := resource.Found(was)
+	o, err := resource.Found(old)
 	o.Exists = co.present
 	o.Dir = path.Dir(id)
 	return o, err
@@ -44,20 +44,20 @@ func (c *Collection) Record(ctx context.Context, id string, _ json.RawMessage, _
 
 // Restore implements resource.Restorer. It needs no network, and discards no local work.
 func (c *Collection) Restore(ctx context.Context, id string, r resource.Release) (resource.Plan, error) {
-	var was original
+	var old original
 	co, err := c.inspect(ctx, id)
-	err = errors.Join(err, r.Decode(&was))
+	err = errors.Join(err, r.Decode(&old))
 	switch {
 	case err != nil:
 		return resource.Plan{}, err
 	case co.directory == nil:
 		return resource.Plan{Effect: resource.Missing}, nil
 	case !r.Exists || r.Purge:
-		return co.planRemoval(ctx, was.Directory)
+		return co.planRemoval(ctx, old.Directory)
 	}
-	p, err := co.planReturn(ctx, was)
+	p, err := co.planReturn(ctx, old)
 	if r.Undo {
-		p.Lost = co.describeLoss(was)
+		p.Lost = co.describeLoss(old)
 	}
 	return p, err
 }

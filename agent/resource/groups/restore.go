@@ -29,21 +29,21 @@ func (c *Collection) Record(_ context.Context, id string, _ json.RawMessage, _ r
 // it is purged, files: the next group with its number would get them.
 func (c *Collection) Restore(ctx context.Context, id string, r resource.Release) (resource.Plan, error) {
 	g, there, err := c.observe(id)
-	was := g
-	was.Members = nil
-	err = errors.Join(err, r.Decode(&was))
+	old := g
+	old.Members = nil
+	err = errors.Join(err, r.Decode(&old))
 	switch {
 	case err != nil:
 		return resource.Plan{}, err
-	case r.PutsBack() && !r.Dropped && (!there || (g.GID == was.GID && !slices.Equal(g.Members, was.Members))): // it may have come back with a user
-		return resource.Plan{Effect: resource.Restored, Detail: "it was removed", Do: func(ctx context.Context) error { return c.putBack(ctx, id, was) }}, nil
+	case r.PutsBack() && !r.Dropped && (!there || (g.GID == old.GID && !slices.Equal(g.Members, old.Members))): // it may have come back with a user
+		return resource.Plan{Effect: resource.Restored, Detail: "it was removed", Do: func(ctx context.Context) error { return c.putBack(ctx, id, old) }}, nil
 	case !there:
 		return resource.Plan{Effect: resource.Missing}, nil
 	case !r.Exists && !r.Purge && r.WasAbsent():
 		return resource.Foreign(), nil
 	}
 	if !r.Added || r.Package != "" {
-		gid := was.GID
+		gid := old.GID
 		if gid == g.GID || !r.States("gid") {
 			return resource.Unchanged(), nil
 		}

@@ -34,19 +34,19 @@ func (c *Collection) Record(_ context.Context, id string, want json.RawMessage, 
 	if err = errors.Join(err, keptErr); err != nil || !e.exists {
 		return resource.Original{Dir: path.Dir(id)}, err
 	}
-	was := original{Attr: posix.AttrOf(c.sys, e.Info), Symbolic: []byte(e.target)}
+	old := original{Attr: posix.AttrOf(c.sys, e.Info), Symbolic: []byte(e.target)}
 	digest := ""
 	var l collection.Link
 	if collection.Decode(id, want, &l) == nil && l.Hard() && e.Linked {
-		was.Hard = l.Target
+		old.Hard = l.Target
 	}
-	was.Later = e.hasData() && kept.exists && !(e.Type.IsRegular() && e.Linked)
-	if was.Later && e.Type.IsRegular() && e.Size <= maxCopy {
-		if digest, was.Attr, err = c.keep(id, copies); err != nil {
+	old.Later = e.hasData() && kept.exists && !(e.Type.IsRegular() && e.Linked)
+	if old.Later && e.Type.IsRegular() && e.Size <= maxCopy {
+		if digest, old.Attr, err = c.keep(id, copies); err != nil {
 			return resource.Original{}, err
 		}
 	}
-	o, err := resource.Found(was)
+	o, err := resource.Found(old)
 	o.Dir = path.Dir(id)
 	o.Copy = digest
 	return o, err
@@ -68,22 +68,22 @@ func (c *Collection) keep(name string, copies resource.Copies) (digest string, _
 
 // Restore implements resource.Restorer. It deletes neither a directory nor the last name of a file at the path.
 func (c *Collection) Restore(_ context.Context, id string, r resource.Release) (resource.Plan, error) {
-	var was original
+	var old original
 	is, err := c.inspect(id)
 	kept, keptErr := c.inspect(originalOf(id))
-	if err := errors.Join(err, keptErr, r.Decode(&was)); err != nil {
+	if err := errors.Join(err, keptErr, r.Decode(&old)); err != nil {
 		return resource.Plan{}, err
 	}
-	displaced := r.Exists && was.Symbolic == nil && kept.exists
+	displaced := r.Exists && old.Symbolic == nil && kept.exists
 	p := resource.Plan{Effect: resource.Restored}
 	switch {
 	case is.hasData() && !(is.Type.IsRegular() && is.Linked):
 		return resource.Plan{Effect: resource.Stays, Detail: "something else than a link is in its place"}, nil
-	case r.Undo && was.Later && r.Copy == "":
+	case r.Undo && old.Later && r.Copy == "":
 		return resource.InUse("what the link has replaced was a directory, or too large for a copy"), nil
-	case r.Undo && was.Later:
+	case r.Undo && old.Later:
 		data, err := r.Copies.Copy(r.Copy)
-		p.Do = func(context.Context) error { return c.sys.WriteFile(id, data, was.Attr) }
+		p.Do = func(context.Context) error { return c.sys.WriteFile(id, data, old.Attr) }
 		return p, err
 	case displaced:
 		p.Detail = "what the link had replaced"
@@ -94,12 +94,12 @@ func (c *Collection) Restore(_ context.Context, id string, r resource.Release) (
 	case !r.Exists || r.Purge:
 		p.Effect = resource.Removed
 		p.Do = func(context.Context) error { return c.sys.Remove(id) }
-	case was.Symbolic != nil && (is.target != string(was.Symbolic) || posix.AttrOf(c.sys, is.Info) != was.Attr):
-		p.Detail = "the link to " + string(was.Symbolic)
-		p.Do = func(context.Context) error { return c.sys.Symlink(string(was.Symbolic), id, was.Attr) }
-	case was.Hard != "" && !is.exists:
-		p.Detail = "the link to " + was.Hard
-		p.Do = func(context.Context) error { return c.sys.Link(was.Hard, id) }
+	case old.Symbolic != nil && (is.target != string(old.Symbolic) || posix.AttrOf(c.sys, is.Info) != old.Attr):
+		p.Detail = "the link to " + string(old.Symbolic)
+		p.Do = func(context.Context) error { return c.sys.Symlink(string(old.Symbolic), id, old.Attr) }
+	case old.Hard != "" && !is.exists:
+		p.Detail = "the link to " + old.Hard
+		p.Do = func(context.Context) error { return c.sys.Link(old.Hard, id) }
 	default:
 		return resource.Unchanged(), nil
 	}

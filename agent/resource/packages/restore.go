@@ -95,26 +95,26 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 
 // toOriginal plans to undo what an application has stated for a package that was there: absence, version and hold. Upgrades stay.
 func (c *Collection) toOriginal(ctx context.Context, m manager, id string, r resource.Release) (resource.Plan, error) {
-	var was original
-	if err := r.Decode(&was); err != nil || (!was.Replaced && !r.States("hold")) {
+	var old original
+	if err := r.Decode(&old); err != nil || (!old.Replaced && !r.States("hold")) {
 		return resource.Unchanged(), err
 	}
 	db, s, err := m.find(ctx, id)
-	if err != nil || (!s.present() && !was.Replaced) {
+	if err != nil || (!s.present() && !old.Replaced) {
 		return resource.Plan{Effect: resource.Missing}, err
 	}
 	p := resource.Unchanged()
 	want := resource.State{}
 	var changes []string
-	if was.Replaced && s.version != was.Version {
+	if old.Replaced && s.version != old.Version {
 		switch have, err := m.versions(ctx, s.name); {
 		case err != nil:
 			return p, err
-		case slices.Contains(have, was.Version):
-			want["version"] = was.Version
-			changes = []string{"version " + was.Version}
+		case slices.Contains(have, old.Version):
+			want["version"] = old.Version
+			changes = []string{"version " + old.Version}
 		case s.present():
-			p.Detail += ", in version " + was.Version + ", which is no longer available"
+			p.Detail += ", in version " + old.Version + ", which is no longer available"
 		case len(have) == 0:
 			return resource.Plan{Effect: resource.Missing, Detail: "the machine's package sources no longer have it"}, nil
 		default:
@@ -122,8 +122,8 @@ func (c *Collection) toOriginal(ctx context.Context, m manager, id string, r res
 		}
 	}
 	if r.States("hold") {
-		want["hold"] = was.Held
-		if db.held(s.name) != was.Held {
+		want["hold"] = old.Held
+		if db.held(s.name) != old.Held {
 			changes = append(changes, "hold")
 		}
 	}

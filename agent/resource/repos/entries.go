@@ -247,22 +247,22 @@ func (e entries) record(_ context.Context, id string, _ resource.Copies) (resour
 }
 
 func (e entries) restore(_ context.Context, id string, r resource.Release) (resource.Plan, error) {
-	var was string
+	var old string
 	is, err := e.entry(id)
 	if err == nil && !r.Purge {
-		err = r.Decode(&was)
+		err = r.Decode(&old)
 	}
-	p := resource.Plan{Effect: resource.Restored, Detail: "location", Do: func(ctx context.Context) error { return e.put(ctx, id, was) }}
+	p := resource.Plan{Effect: resource.Restored, Detail: "location", Do: func(ctx context.Context) error { return e.put(ctx, id, old) }}
 	switch {
-	case err != nil || is+was == "":
+	case err != nil || is+old == "":
 		return resource.Plan{Effect: resource.Missing}, err
-	case is == was:
+	case is == old:
 		return resource.Unchanged(), nil
-	case was == "":
+	case old == "":
 		p.Effect = resource.Removed
 		p.Detail = ""
-	case len(notes(was, noteImported)) > 0: // its keys may have been deleted
-		p.Do = func(ctx context.Context) error { return e.add(ctx, id, parseEntry(was), false) }
+	case len(notes(old, noteImported)) > 0: // its keys may have been deleted
+		p.Do = func(ctx context.Context) error { return e.add(ctx, id, parseEntry(old), false) }
 	}
 	return p, nil
 }

@@ -49,13 +49,13 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 	if err != nil || !s.present {
 		return resource.Plan{Effect: resource.Missing}, err
 	}
-	var was original
-	if err := r.Decode(&was); err != nil {
+	var old original
+	if err := r.Decode(&old); err != nil {
 		return resource.Plan{}, err
 	}
 	is := s.switches
-	to := was.switches
-	withPackage := r.Change.Effect(ctx, "packages", r.Package).Gone() || r.Change.Effect(ctx, "packages", was.Package).Gone()
+	to := old.switches
+	withPackage := r.Change.Effect(ctx, "packages", r.Package).Gone() || r.Change.Effect(ctx, "packages", old.Package).Gone()
 	ends := r.Purge || (r.Added && r.Package == "" && (r.Exists || r.States("running"))) || withPackage
 	switch {
 	case ends && !r.Stop:

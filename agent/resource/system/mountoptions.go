@@ -89,11 +89,11 @@ func resets(a *collection.Mount, live *liveMount) (options string) {
 
 // keptOptions returns the options that are still in effect from entries of fstab, and that the wanted state does not have.
 func keptOptions(entries []string, wanted, now string) (kept []string) {
-	was := optionValues(parseFstabLine(wanted).Options)
+	previous := optionValues(parseFstabLine(wanted).Options)
 	is := parseFstabLine(now)
 	for option := range strings.SplitSeq(is.Options, ",") {
 		name, value, _ := strings.Cut(option, "=")
-		old, had := was[name]
+		old, had := previous[name]
 		if (!had || old != value) && slices.ContainsFunc(entries, func(line string) bool {
 			_, stated := optionValues(parseFstabLine(line).Options)[name]
 			return stated

@@ -321,9 +321,9 @@ func (c *Collection[A]) planPart(p Part, r record[A], saved savedPart, release r
 		saved = savedPart{File: File{Exists: p.Select != nil && saved.File.Exists}, Heading: saved.Heading}
 		one.missing.File.Exists = saved.File.Exists || release.Copy == ""
 	case release.Dropped && (p.Revokes || (c.options.Access && isAbsent(release.Applied, r.Want))):
-		was := saved
+		old := saved
 		saved, err = p.withoutRevoked(one.before, saved)
-		one.revoked = len(saved.Lines) < len(was.Lines) || saved.File.Exists != was.File.Exists
+		one.revoked = len(saved.Lines) < len(old.Lines) || saved.File.Exists != old.File.Exists
 	}
 	if !release.Undo && err == nil {
 		var note created

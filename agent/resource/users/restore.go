@@ -66,26 +66,26 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 	if c.sys.Confined() {
 		return resource.Plan{}, resource.ErrUnavailable
 	}
-	var was account
+	var old account
 	is, exists, err := c.account(ctx, id)
-	if err = errors.Join(err, r.Decode(&was)); err != nil {
+	if err = errors.Join(err, r.Decode(&old)); err != nil {
 		return resource.Plan{}, err
 	}
 	switch {
-	case r.PutsBack() && !r.Dropped && (!exists || (is.UID == was.UID && is.Hash == "!" && was.Hash != "!")): // or it was interrupted
-		return resource.Plan{Effect: resource.Restored, Detail: "it was removed", Do: func(ctx context.Context) error { return c.putBack(ctx, id, was) }}, nil
+	case r.PutsBack() && !r.Dropped && (!exists || (is.UID == old.UID && is.Hash == "!" && old.Hash != "!")): // or it was interrupted
+		return resource.Plan{Effect: resource.Restored, Detail: "it was removed", Do: func(ctx context.Context) error { return c.putBack(ctx, id, old) }}, nil
 	case !exists:
 		return resource.Plan{Effect: resource.Missing}, nil
 	case !r.Exists && !r.Purge && r.WasAbsent():
 		return resource.Foreign(), nil
 	}
 	if !r.Added || r.Package != "" {
-		return c.planAttributes(id, r, was, is)
+		return c.planAttributes(id, r, old, is)
 	}
 	if name := posix.Remaining(ctx, r.Change, c.sys.Lstat, "owner", id, is.UID); name != "" && !r.Purge {
 		return resource.InUse("it owns " + name), nil
 	}
-	keepGroup := was.HasGroup || slices.Contains(r.Change.Recorded("groups"), id)
+	keepGroup := old.HasGroup || slices.Contains(r.Change.Recorded("groups"), id)
 	return resource.Plan{Effect: resource.Removed, Do: func(ctx context.Context) error {
 		if _, err := c.apply(ctx, id, json.RawMessage(`{"ensure":"absent"}`), false); err != nil || !keepGroup || !is.HasGroup {
 			return err

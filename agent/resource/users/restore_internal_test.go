@@ -8,10 +8,10 @@ import (
 )
 
 func TestDroppedUserGetsNoAccessBack(t *testing.T) {
-	was := account{User: sys.User{Shell: "/bin/sh", Gecos: "Eve"}, Groups: []string{"mail", "sudo"}, Hash: "$6$old"}
+	old := account{User: sys.User{Shell: "/bin/sh", Gecos: "Eve"}, Groups: []string{"mail", "sudo"}, Hash: "$6$old"}
 	is := account{User: sys.User{Shell: "/usr/sbin/nologin", Gecos: "gone"}, Groups: []string{"added", "mail"}, Hash: "!"}
 	want := account{User: sys.User{Shell: is.Shell, Gecos: "Eve"}, Groups: []string{"mail"}, Hash: "!"}
-	if got := withoutRevoked(was, is); !reflect.DeepEqual(got, want) {
+	if got := withoutRevoked(old, is); !reflect.DeepEqual(got, want) {
 		t.Errorf("the user would be restored to %+v, want %+v", got, want)
 	}
 }

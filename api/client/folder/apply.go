@@ -73,12 +73,12 @@ func (a *applier) apply(ctx context.Context) error {
 
 // checkUnchanged returns an error if the object has changed since it was compared. It stores the object's tag for the write.
 func (a *applier) checkUnchanged(ctx context.Context) error {
-	was := a.d.server
-	if was == nil || a.trial != nil || (a.d.Action == Delete && (was.Type.Name == "hostgroup" || was.Type.Name == "orchestration")) {
+	old := a.d.server
+	if old == nil || a.trial != nil || (a.d.Action == Delete && (old.Type.Name == "hostgroup" || old.Type.Name == "orchestration")) {
 		return nil // creating fails if the name is taken
 	}
-	now := newObject(was.Type, was.owner, was.name)
-	f := &fetcher{c: a.c, org: a.org, how: FetchOptions{Secrets: was.clear}, slots: make(chan struct{}, 1)}
+	now := newObject(old.Type, old.owner, old.name)
+	f := &fetcher{c: a.c, org: a.org, how: FetchOptions{Secrets: old.clear}, slots: make(chan struct{}, 1)}
 	err := f.show(ctx, now)
 	if model.CodeOf(err) == model.NotFound {
 		return model.Errorf(model.Conflict, "it was deleted on the server after the comparison, so it was not changed: see muster diff, and apply again")
@@ -86,7 +86,7 @@ func (a *applier) checkUnchanged(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if len(fields(now, was)) > 0 || len(fields(was, now)) > 0 {
+	if len(fields(now, old)) > 0 || len(fields(old, now)) > 0 {
 		return model.Errorf(model.Conflict, "it was changed on the server after the comparison, so it was not changed here: see muster diff, merge the changes, and apply again")
 	}
 	a.tag = now.tag
@@ -205,8 +205,8 @@ func (a *applier) update(ctx context.Context) error {
 		switch {
 		case f.extra, f.list == "", f.list == contentPart, f.list == treePart:
 		case f.list == "settings":
-			if was := items(a.d.server.Doc, f.list)[f.item]; was != nil && isUnknownSecret(item) {
-				item.SetValueForKey("value", was.Get("value")) // a mask keeps the value, too
+			if old := items(a.d.server.Doc, f.list)[f.item]; old != nil && isUnknownSecret(item) {
+				item.SetValueForKey("value", old.Get("value")) // a mask keeps the value, too
 			}
 			if !isEmpty(item.Get("hosts")) || !isEmpty(item.Get("sealed")) {
 				item = withOrigin(item, items(o.Doc, f.list)[f.item])

@@ -24,18 +24,18 @@ func Check(local, server *Tree) (warnings []string, err error) {
 		}
 	}
 	for _, o := range local.Objects {
-		was := ordered.New()
+		old := ordered.New()
 		if have[o.home] != nil {
-			was = have[o.home].Doc
+			old = have[o.home].Doc
 		}
-		warnings = append(warnings, o.ignoredParts(was)...)
+		warnings = append(warnings, o.ignoredParts(old)...)
 		for _, t := range model.TypesOf(o.Type.Name) {
 			if !o.Doc.Has(t.Path) || !slices.Contains(o.Type.Computed, t.Path) {
 				continue
 			}
 			listed := names(o.Doc.Get(t.Path))
 			files := slices.Sorted(slices.Values(below[collection(o, t)]))
-			edited := !slices.Equal(listed, names(was.Get(t.Path)))
+			edited := !slices.Equal(listed, names(old.Get(t.Path)))
 			text := fmt.Sprintf("%s: %q is %q, but the files beside it describe %q", o.file, t.Path, listed, files)
 			switch {
 			case slices.Equal(listed, files):
@@ -164,8 +164,8 @@ func MissingSecrets(local, server *Tree) (missing []string) {
 	for _, o := range local.Objects {
 		ours := values(o.Doc)
 		theirs := map[string]any{}
-		if was := have[o.home]; was != nil && was.name == o.name { // another platform of a host has new settings
-			theirs = values(was.Doc)
+		if old := have[o.home]; old != nil && old.name == o.name { // another platform of a host has new settings
+			theirs = values(old.Doc)
 		}
 		for key, setting := range items(o.Doc, "settings") {
 			if at := "settings/" + key; isUnknownSecret(setting) && theirs[at] == nil {

@@ -210,10 +210,10 @@ func itemFields(list string, server *ordered.Object, o *Object) []Field {
 	var out []Field
 	local := o.Doc
 	whole := o.whole && list != "settings"
-	was := items(server, list)
+	old := items(server, list)
 	is := items(local, list)
 	for _, name := range order(local, list) {
-		a := was[name]
+		a := old[name]
 		b := is[name]
 		f := Field{Name: list + "/" + name, list: list, item: name}
 		if list == "settings" {
@@ -230,7 +230,7 @@ func itemFields(list string, server *ordered.Object, o *Object) []Field {
 	}
 	for _, name := range order(server, list) {
 		if is[name] == nil {
-			out = append(out, Field{Name: list + "/" + name, Server: withoutSecrets(was[name]), list: list, item: name, extra: !whole})
+			out = append(out, Field{Name: list + "/" + name, Server: withoutSecrets(old[name]), list: list, item: name, extra: !whole})
 		}
 	}
 	if whole && out == nil && !slices.Equal(order(server, list), order(local, list)) {
@@ -343,21 +343,21 @@ func matches(server, local any) bool {
 			keys = slices.Concat(keys, a.Keys())
 		}
 		return !slices.ContainsFunc(keys, func(key string) bool {
-			was := a.Get(key)
+			old := a.Get(key)
 			is := b.Get(key)
 			switch {
-			case key == "risky" && ((was == true && equal(is, ordered.New())) || (is == true && equal(was, ordered.New()))):
+			case key == "risky" && ((old == true && equal(is, ordered.New())) || (is == true && equal(old, ordered.New()))):
 				return false
 			case isEntry, key == "risky", key == "when", key == "each":
-				return !equal(was, is)
-			case isServerField(key, is) && isServerField(key, was):
+				return !equal(old, is)
+			case isServerField(key, is) && isServerField(key, old):
 				return false
-			case isSetOnOneSide(key, was, is):
+			case isSetOnOneSide(key, old, is):
 				return true
 			case key == "value" || key == "schema":
-				return was != archive.Mask && is != archive.Mask && !equal(was, is)
+				return old != archive.Mask && is != archive.Mask && !equal(old, is)
 			}
-			return !matches(was, is)
+			return !matches(old, is)
 		})
 	case []any:
 		if a, ok := server.([]any); ok {

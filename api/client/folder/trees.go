@@ -107,10 +107,10 @@ func treeFields(name string, server, local *filetree.Tree) (out []Field) {
 		a := pairs[at][0]
 		b := pairs[at][1]
 		f := Field{Name: path.Join(archive.TreesFolder, name, at), list: treePart, item: name}
-		was := describeEntry(a)
+		old := describeEntry(a)
 		is := describeEntry(b)
-		if was != is {
-			out = append(out, newField(f, was, is))
+		if old != is {
+			out = append(out, newField(f, old, is))
 		}
 		if a.Digest != "" && b.Digest != "" && a.Digest != b.Digest {
 			out = append(out, contentField(f, server.Contents[a.Digest], local.Contents[b.Digest]))

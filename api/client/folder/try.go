@@ -172,15 +172,15 @@ func (d *Difference) validate(prune bool) error {
 	if d.server != nil {
 		doc = overlay(d.server.Doc, doc)
 		for _, list := range []string{"files", "parameters"} {
-			was := items(d.server.Doc, list)
+			old := items(d.server.Doc, list)
 			is := items(d.local.Doc, list)
 			all := []any{}
 			for _, name := range order(d.local.Doc, list) {
-				all = append(all, overlay(was[name], is[name]))
+				all = append(all, overlay(old[name], is[name]))
 			}
 			for _, name := range order(d.server.Doc, list) {
 				if is[name] == nil && (!prune || d.local.Doc.Get(list) == nil) {
-					all = append(all, was[name])
+					all = append(all, old[name])
 				}
 			}
 			doc.SetValueForKey(list, all)

@@ -114,12 +114,12 @@ func (r *Recorder) keepOpen(ctx context.Context, rec *recording, output chunks) 
 			continue
 		}
 		r.setError(rec, nil)
-		began := time.Now()
+		start := time.Now()
 		driver, call, err := r.outputter(view, i)
 		if err == nil {
 			err = driver.Output(ctx, call, output)
 		}
-		if time.Since(began) > wordPause {
+		if time.Since(start) > wordPause {
 			attempt = 0
 		}
 		if attempt > eagerAttempts && !working { // other errors are normal for a machine that starts

@@ -131,10 +131,10 @@ func TestSilentPeerIsNoticedWithinFiveSeconds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		raw, _ := net.Pipe()
 		c := framed.New(raw)
-		began := time.Now()
+		start := time.Now()
 		_, err := c.Write(make([]byte, 1<<20))
-		if !errors.Is(err, framed.ErrLost) || time.Since(began) > 5*time.Second {
-			t.Errorf("after %s: %v", time.Since(began), err)
+		if !errors.Is(err, framed.ErrLost) || time.Since(start) > 5*time.Second {
+			t.Errorf("after %s: %v", time.Since(start), err)
 		}
 	})
 }

@@ -115,11 +115,11 @@ func TestSilentBMCGivesTemporaryErrorAtTheDeadline(t *testing.T) {
 	defer tcp.Close()
 	for kind, address := range map[string]net.Addr{"ipmi": udp.LocalAddr(), "redfish": tcp.Addr()} {
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
-		began := time.Now()
+		start := time.Now()
 		_, err := open(t, ipmiSettings(address.String()), KeyType, kind).IsOn(ctx)
 		cancel()
 		wantFinding(t, err, KeyAddress, false, "does not respond")
-		if time.Since(began) > 4*resendAfter {
+		if time.Since(start) > 4*resendAfter {
 			t.Errorf("%s ignores the deadline", kind)
 		}
 	}

@@ -57,9 +57,9 @@ func TestObject(t *testing.T) {
 	c.SetValueForKey("a", "x")
 	c.SetValueForKey("d", nil)
 	got, _ := json.Marshal(c) //nolint:errchkjson // plain values
-	was, _ := json.Marshal(o) //nolint:errchkjson // plain values
-	if string(got) != `{"a":"x","c":3,"d":null}` || string(was) != `{"a":1,"b":2,"c":3}` || c.Has("b") || !c.Has("d") || c.Get("b") != nil {
-		t.Errorf("%s of %s", got, was)
+	old, _ := json.Marshal(o) //nolint:errchkjson // plain values
+	if string(got) != `{"a":"x","c":3,"d":null}` || string(old) != `{"a":1,"b":2,"c":3}` || c.Has("b") || !c.Has("d") || c.Get("b") != nil {
+		t.Errorf("%s of %s", got, old)
 	}
 }
 

@@ -105,10 +105,10 @@ func recordPause(tx *state.Tx, p *model.Presence, t Transition) error {
 	if t.Version == "" {
 		return nil
 	}
-	was := p.Pause
+	old := p.Pause
 	p.Pause = t.Pause
 	a, ok := state.Get[model.Agent](tx.Untracked(), t.AgentID)
-	if !ok || was.Local == t.Pause.Local {
+	if !ok || old.Local == t.Pause.Local {
 		return nil
 	}
 	return notify.Host(tx, model.NotificationLogOf, "", a.HostID, cmp.Or(t.Pause.Local, "the pause on the machine has ended"))

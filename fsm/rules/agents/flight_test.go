@@ -172,8 +172,8 @@ func (f *flight) checkChange(c *model.Change) {
 		// An expiry may be corrected by what happened; nothing else that was reported changes.
 		key := fmt.Sprint(c.ID, "/", i)
 		now := string(task.Status) + task.Error
-		if was, ok := f.ended[key]; ok && was != now {
-			f.T.Fatalf("task %s was %q and is %q", key, was, now)
+		if old, ok := f.ended[key]; ok && old != now {
+			f.T.Fatalf("task %s was %q and is %q", key, old, now)
 		}
 		if task.Status != model.TaskPending && (len(task.Error) < 8 || task.Error[:8] != "expired:") {
 			f.ended[key] = now

@@ -142,8 +142,8 @@ func (p *Proposal) switchService(s *model.Service) error {
 	if json.Unmarshal(p.observed["running"], &running) != nil {
 		return errors.New("a service is described as running and enabled, or as neither, so adopting would start or stop it: reapply or waive")
 	}
-	was := plan.ServiceOn(p.ctx, s).Enabled
-	if was != nil && *was == running {
+	old := plan.ServiceOn(p.ctx, s).Enabled
+	if old != nil && *old == running {
 		return nil
 	}
 	words := "stopped, and not started at boot"
@@ -153,14 +153,14 @@ func (p *Proposal) switchService(s *model.Service) error {
 		words = "running, and started at boot"
 	}
 	p.describe("describe %s as %s, on host %s only", p.noun(), words, p.Host.Name)
-	p.addDiff(p.noun()+" of "+p.Host.Name, fmt.Sprintf("enabled: %s\n", model.ToJSON(was)), fmt.Sprintf("enabled: %t\n", running))
+	p.addDiff(p.noun()+" of "+p.Host.Name, fmt.Sprintf("enabled: %s\n", model.ToJSON(old)), fmt.Sprintf("enabled: %t\n", running))
 	return nil
 }
 
 // editEntry copies observed values into the attributes of an entry of "resources".
 func (p *Proposal) editEntry(e *model.Entry) error {
 	_, attributes := e.Apply()
-	was := *e
+	old := *e
 	d, builtIn := collection.Get(e.Collection)
 	statable := func(name string) bool { return attributes[name] != nil || (builtIn && hasAttribute(d, name)) }
 	if p.isMissing() {
@@ -178,7 +178,7 @@ func (p *Proposal) editEntry(e *model.Entry) error {
 		p.observed["enabled"] = running
 	}
 	for _, name := range slices.Sorted(maps.Keys(p.observed)) {
-		isTemplate := slices.ContainsFunc(was.Templates(), func(t model.EntryTemplate) bool { return t.Attribute == name })
+		isTemplate := slices.ContainsFunc(old.Templates(), func(t model.EntryTemplate) bool { return t.Attribute == name })
 		switch {
 		case builtIn && name == "edits":
 			return errors.New("its files were edited on the machine: bring the edits into its source, reapply or waive")
@@ -199,10 +199,10 @@ func (p *Proposal) editEntry(e *model.Entry) error {
 		}
 	}
 	e.Attributes = model.ToJSON(attributes)
-	if e.Verbatim && len(was.Templates()) > 0 {
+	if e.Verbatim && len(old.Templates()) > 0 {
 		return errors.New("a value of the machine would be read as template code: edit the application")
 	}
-	if e.Ref() != was.Ref() {
+	if e.Ref() != old.Ref() {
 		return errors.New("the values of the machine would make it another resource: edit the application")
 	}
 	return nil

@@ -168,12 +168,12 @@ func (r *Reporter) report(ctx context.Context, view *state.View, orgID string, r
 	if err := ctx.Err(); err != nil {
 		return o, err
 	}
-	began := time.Now()
+	start := time.Now()
 	f := r.index.Get(view, orgID)
 	rows, done, left := unreported(f, reported)
 	// The progress of deferred plans changes summaries without events.
 	planning := len(state.Keys[model.DeferredPlan](view, model.DeferredPlansOf(orgID))) > 0
-	o = outcome{last: f.snapshot, hosts: done, more: left || planning, rested: time.Now().Add(min(restFactor*time.Since(began), maxRest))}
+	o = outcome{last: f.snapshot, hosts: done, more: left || planning, rested: time.Now().Add(min(restFactor*time.Since(start), maxRest))}
 	if len(rows) > 0 {
 		err = r.store.Update(ctx, func(tx *state.Tx) error { return putReports(tx, rows) })
 	}

@@ -55,9 +55,9 @@ func TestPlaceOfDeletedRowIsFoundInTheEarlierState(t *testing.T) {
 		t.Errorf("the place is %+v, want %+v", got, want)
 	}
 	event := &state.Event{Kind: "host.updated", Org: w.Org, Object: host}
-	was := lookup.EventPath(before, event)
+	old := lookup.EventPath(before, event)
 	is := lookup.EventPath(after, event)
-	if !strings.HasSuffix(was, "/hosts/h1") || is != "/organizations/Demo" {
-		t.Errorf("an event without a path is at %q, and at %q after the deletion", was, is)
+	if !strings.HasSuffix(old, "/hosts/h1") || is != "/organizations/Demo" {
+		t.Errorf("an event without a path is at %q, and at %q after the deletion", old, is)
 	}
 }

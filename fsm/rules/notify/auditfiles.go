@@ -8,12 +8,12 @@ import (
 // withPagedFiles returns the row of an application before and after a change, with the files of the pages that differ instead of their
 // digests.
 func (a *auditor) withPagedFiles(c state.Change) (before, after []byte) {
-	was, had := state.Get[model.ApplicationRow](a.before, c.Key)
+	old, had := state.Get[model.ApplicationRow](a.before, c.Key)
 	is, has := state.Get[model.ApplicationRow](a.after, c.Key)
-	if !had || !has || len(was.Pages)+len(is.Pages) == 0 {
+	if !had || !has || len(old.Pages)+len(is.Pages) == 0 {
 		return c.Old, c.New
 	}
-	return withOwnPages(*was, is), withOwnPages(*is, was)
+	return withOwnPages(*old, is), withOwnPages(*is, old)
 }
 
 // withOwnPages returns a row as JSON, without the files of the pages that another row has too.

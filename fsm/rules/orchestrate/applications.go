@@ -60,9 +60,9 @@ func updateApplication(tx *state.Tx, orgID, appID string, patch []byte, t Trigge
 	if err != nil {
 		return nil, err
 	}
-	was := a.Document
+	old := a.Document
 	return a, applyEdit(tx, orgID, a.ID, t.Force, func() error {
-		doc, err := model.Merge(was, patch)
+		doc, err := model.Merge(old, patch)
 		if err != nil {
 			return err
 		}
@@ -73,8 +73,8 @@ func updateApplication(tx *state.Tx, orgID, appID string, patch []byte, t Trigge
 		}
 		doc.ClearServerFields()
 		if !parts {
-			doc.Files = was.Files
-			doc.Parameters = was.Parameters
+			doc.Files = old.Files
+			doc.Parameters = old.Parameters
 		} else if err := carryParts(tx, a, &doc); err != nil {
 			return err
 		}

@@ -94,8 +94,8 @@ func NotificationChannels() StoredType[model.NotificationRow, model.Notification
 		},
 		validate: (*model.NotificationChannel).Validate,
 		mask:     func(d *model.NotificationChannel) { d.Value = masked(d.Value) },
-		restore: func(was, is *model.NotificationChannel, _ patchRequest) error {
-			is.Value = unmask(was.Value, is.Value)
+		restore: func(old, is *model.NotificationChannel, _ patchRequest) error {
+			is.Value = unmask(old.Value, is.Value)
 			return nil
 		},
 		describe: func(d *model.NotificationChannel, id, org string, v int) {
@@ -140,14 +140,14 @@ func Gits() StoredType[model.GitRow, model.Git, *model.GitRow] {
 			d.Token = masked(d.Token)
 			d.Endpoint = model.MaskedAddresses(d.Endpoint, lookup.MaskText)
 		},
-		restore: func(was, is *model.Git, p patchRequest) error {
-			if is.Endpoint == model.MaskedAddresses(was.Endpoint, lookup.MaskText) {
-				is.Endpoint = was.Endpoint
+		restore: func(old, is *model.Git, p patchRequest) error {
+			if is.Endpoint == model.MaskedAddresses(old.Endpoint, lookup.MaskText) {
+				is.Endpoint = old.Endpoint
 			}
-			if was.Endpoint != is.Endpoint && was.Token != "" && p.keepsSecret("token", is.Token) {
-				return p.errOtherServer("git repository", was.Name)
+			if old.Endpoint != is.Endpoint && old.Token != "" && p.keepsSecret("token", is.Token) {
+				return p.errOtherServer("git repository", old.Name)
 			}
-			is.Token = unmask(was.Token, is.Token)
+			is.Token = unmask(old.Token, is.Token)
 			return nil
 		},
 		describe: func(d *model.Git, id, _ string, v int) {
@@ -377,12 +377,12 @@ func (k StoredType[T, D, P]) Update(tx *state.Tx, orgID, ownerID, name string, p
 		return nil, err
 	}
 	row, _ := state.Edit[T, P](tx, P(found).Key())
-	was := *k.doc(row)
-	doc, err := model.Merge(was, patch)
+	old := *k.doc(row)
+	doc, err := model.Merge(old, patch)
 	if err != nil {
 		return nil, err
 	}
-	if err := k.restore(&was, &doc, patchRequest{body: patch, seesSecrets: secret}); err != nil {
+	if err := k.restore(&old, &doc, patchRequest{body: patch, seesSecrets: secret}); err != nil {
 		return nil, err
 	}
 	return k.put(tx, row, doc, secret)

@@ -80,10 +80,10 @@ var errDiscard = errors.New("discarded")
 // checkLeftOut plans the hosts that a plan does not show, until one has a step that is known to fail or maxDryRunCheck has passed.
 func checkLeftOut(ctx context.Context, tx *state.Tx, out *model.Plan, places []hostPlace, see plan.See) error {
 	const batch = 20
-	began := time.Now()
+	start := time.Now()
 	out.Unchecked = len(places)
 	for some := range slices.Chunk(unlikeFirst(tx.Untracked(), places), batch) {
-		if out.Refused != nil || time.Since(began) > maxDryRunCheck {
+		if out.Refused != nil || time.Since(start) > maxDryRunCheck {
 			break
 		}
 		err := tx.Atomic(func() error {

@@ -101,8 +101,8 @@ func planFacts(tx *state.Tx, hostID string, failure error) error {
 	}
 	row := model.FactsRow{OrgID: old.OrgID, HostID: hostID, Digest: digest, Held: map[string]model.HeldFacts{}, Planned: tx.Now()}
 	for _, ctx := range plan.ContextsByPosition(tx, hostID) {
-		was := plan.FactsDigest(before, hostID, ctx.ID)
-		changed := changedFacts(plan.DecodeFacts(tx, old.OrgID, was), facts)
+		previous := plan.FactsDigest(before, hostID, ctx.ID)
+		changed := changedFacts(plan.DecodeFacts(tx, old.OrgID, previous), facts)
 		if len(changed)+len(old.Held[ctx.ID].Values) == 0 {
 			continue
 		}
@@ -111,7 +111,7 @@ func planFacts(tx *state.Tx, hostID string, failure error) error {
 			why = "it keeps the earlier facts: " + failure.Error()
 		}
 		if why != "" {
-			row.Held[ctx.ID] = model.HeldFacts{Digest: was, Why: agents.Truncate(why, agents.MaxError), Values: old.Held[ctx.ID].Values}
+			row.Held[ctx.ID] = model.HeldFacts{Digest: previous, Why: agents.Truncate(why, agents.MaxError), Values: old.Held[ctx.ID].Values}
 		} else if _, err := QueueChange(tx, hostID, d); err != nil {
 			return err
 		}

@@ -68,7 +68,7 @@ func TestChangeOfOneFileIsSmallAmongThousands(t *testing.T) {
 		w := rulestest.New(t)
 		id := manyFiles(w, n)
 		h := w.Host("h1", "many")
-		was, _ := document.File(w.DB.Local(), w.Org, id, "f8")
+		old, _ := document.File(w.DB.Local(), w.Org, id, "f8")
 		sizes := []int{
 			committed(w, func(tx *state.Tx) error { return orchestrate.PutFileContent(tx, w.Org, id, "f7", []byte("new")) }),
 			committed(w, func(tx *state.Tx) error {
@@ -89,7 +89,7 @@ func TestChangeOfOneFileIsSmallAmongThousands(t *testing.T) {
 			t.Errorf("the host gets %.300s", got)
 		}
 		files, err := document.Files(w.DB.Local(), w.Org, id)
-		if err != nil || len(files) != n || files[7].Name != "renamed" || files[7].UUID != was.UUID || files[8].UUID == was.UUID || files[n-1].Name != "added" {
+		if err != nil || len(files) != n || files[7].Name != "renamed" || files[7].UUID != old.UUID || files[8].UUID == old.UUID || files[n-1].Name != "added" {
 			t.Errorf("%d files, want %d in their order and with their ids: %v", len(files), n, err)
 		}
 		if got := w.Rendered(h, "many", "renamed"); got != "f8 on h1" {

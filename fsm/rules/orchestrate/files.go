@@ -262,20 +262,20 @@ func UpdateParameter(tx *state.Tx, orgID, ofID, name string, patch []byte) (mode
 // keepSecretDefault puts back the secrets of a default that are masked, or all if no default was sent. Error: Invalid, if they would not stay
 // secret, or if the schema changes: whether the default matches would reveal something of it.
 func keepSecretDefault(doc, old *model.Parameter, sent bool) error {
-	was := model.ParseSecrecy(old.Schema)
-	if was == nil || len(old.Value) == 0 {
+	previous := model.ParseSecrecy(old.Schema)
+	if previous == nil || len(old.Value) == 0 {
 		return nil
 	}
 	if !sent {
-		doc.Value = was.Mask(old.Value)
+		doc.Value = previous.Mask(old.Value)
 	}
-	value, kept, err := was.Unmask(doc.Value, old.Value)
+	value, kept, err := previous.Unmask(doc.Value, old.Value)
 	switch {
 	case err != nil:
 		return model.Errorf(model.Invalid, "parameter %q: %v", old.Name, err)
 	case !kept:
 		return nil
-	case !model.ParseSecrecy(doc.Schema).Covers(was):
+	case !model.ParseSecrecy(doc.Schema).Covers(previous):
 		return model.Errorf(model.Invalid, "parameter %q is secret: to make it public, send a value with the new schema", old.Name)
 	case !sameJSON(doc.Schema, old.Schema):
 		return model.Errorf(model.Invalid, "parameter %q has a secret default: to change the schema, send a default too", old.Name)

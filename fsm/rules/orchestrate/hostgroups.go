@@ -63,8 +63,8 @@ func UpdateHostgroup(tx *state.Tx, orgID, id string, patch []byte, may func(*mod
 		Description string              `json:"description"`
 		Hosts       []model.GroupedHost `json:"hosts"`
 	}
-	was := changeable{g.Name, g.Description, document.Hostgroup(tx, g, lookup.Show{}, may).Hosts}
-	doc, err := model.Merge(was, patch)
+	old := changeable{g.Name, g.Description, document.Hostgroup(tx, g, lookup.Show{}, may).Hosts}
+	doc, err := model.Merge(old, patch)
 	if err != nil {
 		return nil, err
 	}

@@ -96,7 +96,7 @@ func resolveHostLists(tx *state.Tx, orgID string) error {
 				continue
 			}
 			// What differed before is left to the duty, since the author may have no right to it.
-			if was, _ := listHosts(tx.Before(), orgID, row.Name, row.Hosts); bytes.Equal(was, value) {
+			if previous, _ := listHosts(tx.Before(), orgID, row.Name, row.Hosts); bytes.Equal(previous, value) {
 				continue
 			}
 		}
@@ -227,7 +227,7 @@ func (l *HostLister) Step(ctx context.Context) (err error) {
 // check compares the lists of an organization with its hosts.
 func (l *HostLister) check(ctx context.Context, view *state.View, orgID string, s *listerState) error {
 	now := view.Now()
-	began := time.Now()
+	start := time.Now()
 	s.settled.Store(nil)
 	if now.Before(s.next) || !lookup.OrgKept(view, orgID) || isImporting(view, orgID) {
 		return nil
@@ -264,9 +264,9 @@ func (l *HostLister) check(ctx context.Context, view *state.View, orgID string, 
 	}
 	maps.DeleteFunc(differs, func(id string, _ listChange) bool { _, ok := due[id]; return ok })
 	s.differs = differs
-	took := time.Since(began)
+	elapsed := time.Since(start)
 	if l.slow != nil { // an organization gets a small share of the leader's time
-		s.next = now.Add(20 * took)
+		s.next = now.Add(20 * elapsed)
 	}
 	for _, row := range rows {
 		if _, ok := due[row.ID]; !ok {

@@ -92,7 +92,7 @@ func UpdateHost(tx *state.Tx, orgID, hostID string, patch []byte) (*model.HostRo
 	if err != nil {
 		return nil, err
 	}
-	was := lookup.OwnerPath(tx, lookup.OwnerOf(h))
+	old := lookup.OwnerPath(tx, lookup.OwnerOf(h))
 	if isSet(move.Environment) && *move.Environment != env.Name {
 		if env, err = lookup.ByName[model.EnvironmentRow](tx, orgID, *move.Environment); err != nil {
 			return nil, model.Errorf(model.Invalid, "environment %q does not exist: the host cannot move there", *move.Environment)
@@ -114,7 +114,7 @@ func UpdateHost(tx *state.Tx, orgID, hostID string, patch []byte) (*model.HostRo
 		if err = checkNameFree(tx, h); err == nil {
 			is := lookup.Path(tx, h)
 			err = withRoles(tx, h.ID, func() error {
-				return withLinkHandlers(tx, lookup.OwnerOf(h), keys, func() error { return moveHost(tx, h, moved, was, is) }, was, is)
+				return withLinkHandlers(tx, lookup.OwnerOf(h), keys, func() error { return moveHost(tx, h, moved, old, is) }, old, is)
 			})
 		}
 	} else if relabeled {

@@ -50,27 +50,27 @@ func IsMovedLink(e state.RowChange[model.SettingRow]) bool {
 
 func grantHypervisor(tx *state.Tx, platformID string, repointed bool, manages Manages) (err error) {
 	p, _ := state.Edit[model.PlatformRow](tx, platformID)
-	var was, host *model.HostRow
+	var old, host *model.HostRow
 	if p.Hypervisor != nil {
-		was, _ = state.Get[model.HostRow](tx, p.Hypervisor.HostID)
+		old, _ = state.Get[model.HostRow](tx, p.Hypervisor.HostID)
 	}
-	if was != nil && !manages(was.EnvID(), was.ID) {
+	if old != nil && !manages(old.EnvID(), old.ID) {
 		return errHypervisorRights(p.Name)
 	}
 	setting, named := state.Get[model.SettingRow](tx, model.SettingKey(p.ID, model.AgentHostKey))
 	switch {
 	case !named || !model.IsAgentDriver(p.Document.Driver.ClassName):
-	case was != nil && !repointed: // the name may have passed to another host
-		host = was
+	case old != nil && !repointed: // the name may have passed to another host
+		host = old
 	default:
 		if host, err = HypervisorHost(tx, p.OrgID, p.Name, lookup.SettingDoc(setting), manages); err != nil {
 			return err
 		}
 	}
-	if was != nil && (host == nil || host.ID != was.ID) &&
+	if old != nil && (host == nil || host.ID != old.ID) &&
 		(HasMachines(tx, p) || len(state.Keys[model.MachineWork](tx, model.MachineWorkOfPlatform(p.ID))) > 0) {
 		return model.Errorf(model.Conflict, "platform %q has machines on the host %q, which it could not destroy elsewhere: create another platform, "+
-			"or delete or forget their instances first", p.Name, was.Name)
+			"or delete or forget their instances first", p.Name, old.Name)
 	}
 	grant := GrantOf(tx, host)
 	if grant == p.Hypervisor || (grant != nil && p.Hypervisor != nil && *grant == *p.Hypervisor) {

@@ -53,12 +53,12 @@ func rename(tx *state.Tx, o object, name string) error {
 	if name == o.Base().Name {
 		return nil
 	}
-	was := lookup.Path(tx, o)
+	old := lookup.Path(tx, o)
 	o.Base().Name = name
 	if err := checkNameFree(tx, o); err != nil {
 		return err
 	}
-	return moveLinks(tx, o.Base().OrgID, was, lookup.Path(tx, o))
+	return moveLinks(tx, o.Base().OrgID, old, lookup.Path(tx, o))
 }
 
 // checkNameFree returns Conflict if another object of the same owner has the name of a new or renamed one.

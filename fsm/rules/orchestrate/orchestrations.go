@@ -26,9 +26,9 @@ func putOrchestration(tx *state.Tx, o *model.OrchestrationRow, doc model.Orchest
 		return err
 	}
 	if doc.Name != o.Name {
-		was := o.Name
+		old := o.Name
 		o.Name = doc.Name
-		if err := cmp.Or(checkNameFree(tx, o), renameInJobs(tx, o.OrgID, "orchestrations", was, o.Name)); err != nil {
+		if err := cmp.Or(checkNameFree(tx, o), renameInJobs(tx, o.OrgID, "orchestrations", old, o.Name)); err != nil {
 			return err
 		}
 	}
@@ -176,19 +176,19 @@ func PutOrchestrationHandler(tx *state.Tx, orgID, id, name string, patch []byte)
 		return none, err
 	}
 	at := len(o.Handlers)
-	was := model.OrchestrationHandler{UUID: model.NewID()}
+	old := model.OrchestrationHandler{UUID: model.NewID()}
 	if name != "" {
 		if at, err = document.DescribeOrchestrationHandler(o, name); err != nil {
 			return none, err
 		}
-		was = o.Handlers[at]
+		old = o.Handlers[at]
 	}
-	doc, err := model.Merge(was, patch)
+	doc, err := model.Merge(old, patch)
 	if err != nil {
 		return none, err
 	}
-	doc.UUID = was.UUID
-	doc.Version = was.Version + 1
+	doc.UUID = old.UUID
+	doc.Version = old.Version + 1
 	if doc.Triggers == nil {
 		doc.Triggers = []string{}
 	}

@@ -171,7 +171,7 @@ func UpdateEnvironment(tx *state.Tx, orgID, envID string, patch []byte) (*model.
 	if e.Gates, err = mergeGates(e.Gates, patch); err != nil {
 		return nil, err
 	}
-	was := lookup.Path(tx, e)
+	old := lookup.Path(tx, e)
 	renamed := n.Name != e.Name
 	oldName := e.Name
 	e.Name = n.Name
@@ -191,7 +191,7 @@ func UpdateEnvironment(tx *state.Tx, orgID, envID string, patch []byte) (*model.
 		if err := moveEnvironmentJobs(tx, orgID, oldName, e.Name); err != nil {
 			return err
 		}
-		return moveLinks(tx, orgID, was, is)
+		return moveLinks(tx, orgID, old, is)
 	}, is)
 	if err != nil {
 		return nil, err

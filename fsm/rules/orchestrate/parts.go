@@ -37,10 +37,10 @@ func carryParts(tx *state.Tx, a *model.ApplicationRow, doc *model.Application) e
 		old[f.Name] = f
 	}
 	for _, f := range doc.Files {
-		was, had := old[f.Name]
+		previous, had := old[f.Name]
 		inline := f.Content != nil
 		f.Content = nil
-		if !had || sameJSON(model.ToJSON(was), model.ToJSON(f)) {
+		if !had || sameJSON(model.ToJSON(previous), model.ToJSON(f)) {
 			continue
 		}
 		st := a.Files[f.Name]

@@ -25,9 +25,9 @@ func putPipeline(tx *state.Tx, p *model.PipelineRow, doc model.Pipeline) error {
 		return err
 	}
 	if doc.Name != p.Name {
-		was := p.Name
+		old := p.Name
 		p.Name = doc.Name
-		if err := cmp.Or(checkNameFree(tx, p), renameInJobs(tx, p.OrgID, "pipelines", was, p.Name)); err != nil {
+		if err := cmp.Or(checkNameFree(tx, p), renameInJobs(tx, p.OrgID, "pipelines", old, p.Name)); err != nil {
 			return err
 		}
 	}

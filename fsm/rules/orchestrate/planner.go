@@ -149,9 +149,9 @@ func planBatch(tx *state.Tx, p *model.DeferredPlan, hosts []string, last bool) (
 		progress = &model.DeferredProgress{Plan: p.Key()}
 	}
 	scopes := map[string]*plan.Scope{}
-	began := time.Now()
+	start := time.Now()
 	for _, id := range hosts {
-		if done > 0 && time.Since(began) > longBatch {
+		if done > 0 && time.Since(start) > longBatch {
 			last = false
 			break
 		}

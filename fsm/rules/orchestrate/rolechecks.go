@@ -30,10 +30,10 @@ func CheckRoles(tx *state.Tx, orgID string) error {
 		return err
 	}
 	for _, envID := range renamed {
-		was := fleet.NewRoleMatcher(tx.Before(), orgID)
+		old := fleet.NewRoleMatcher(tx.Before(), orgID)
 		is := roleMatcher(tx, orgID)
 		for _, h := range state.List[model.HostRow](tx.Before(), model.ObjectsOf(envID)) {
-			before := was.Match(tx.Before(), h)
+			before := old.Match(tx.Before(), h)
 			after := is.Match(tx.Untracked(), h)
 			for _, role := range is.Roles {
 				if before[role.ID] != after[role.ID] {
@@ -137,13 +137,13 @@ func (g *RoleGuard) CheckToken(t *model.EnrollToken) error {
 		if _, taken := state.Get[model.InstanceRow](g.r, h.ID); taken || (t.HostID != "" && t.HostID != h.ID) {
 			continue
 		}
-		was := h
+		old := h
 		is := *h
 		is.Labels = withDefaultLabels(h.Labels, t.Labels)
 		if t.TakeOver || t.HostID != "" { // other tokens get no host that has secrets
-			was = nil
+			old = nil
 		}
-		if err := g.CheckHost(was, &is); err != nil {
+		if err := g.CheckHost(old, &is); err != nil {
 			return err
 		}
 	}

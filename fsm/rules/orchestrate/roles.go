@@ -65,9 +65,9 @@ func UpdateRole(tx *state.Tx, orgID, id string, patch []byte) (*model.RoleRow, e
 	if err != nil {
 		return nil, err
 	}
-	was := document.Role(tx, old, lookup.Show{})
-	was.Settings = nil
-	doc, err := model.Merge(was, patch)
+	previous := document.Role(tx, old, lookup.Show{})
+	previous.Settings = nil
+	doc, err := model.Merge(previous, patch)
 	if err != nil {
 		return nil, err
 	}

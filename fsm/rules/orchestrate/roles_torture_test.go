@@ -18,11 +18,11 @@ func TestTenThousandHostsInTwentyRolesAreListedInTime(t *testing.T) {
 	fastest := time.Hour
 	for _, labels := range []string{`"role": "r2"`, `"role": "r3"`, `"role": "r4"`} {
 		s.Do(s.label("h0", labels))
-		began := time.Now()
+		start := time.Now()
 		selection, err := index.Get(s.DB.Local(), s.Org).Select("role:r1", fleet.FullAccess())
 		s.Must(err)
 		selection.SortByName()
-		fastest = min(fastest, time.Since(began))
+		fastest = min(fastest, time.Since(start))
 		if len(selection.Hosts) != 500 {
 			t.Errorf("the role has %d hosts, want 500", len(selection.Hosts))
 		}

@@ -140,8 +140,8 @@ func (p *settingWriter) keepSecret(r state.Reader, doc *model.Setting, old *mode
 		return false, nil
 	}
 	declared := lookup.ParameterSchema(r, p.owner, old.Name).Secrecy
-	was := declared.Or(model.ParseSecrecy(old.Schema))
-	value, kept, err := was.Unmask(doc.Value, old.Value)
+	previous := declared.Or(model.ParseSecrecy(old.Schema))
+	value, kept, err := previous.Unmask(doc.Value, old.Value)
 	if err != nil {
 		return false, model.Errorf(model.Invalid, "setting %q: %v", doc.Key, err)
 	}
@@ -151,7 +151,7 @@ func (p *settingWriter) keepSecret(r state.Reader, doc *model.Setting, old *mode
 	if len(doc.Schema) == 0 {
 		doc.Schema = old.Schema
 	}
-	if !declared.Or(model.ParseSecrecy(doc.Schema)).Covers(was) {
+	if !declared.Or(model.ParseSecrecy(doc.Schema)).Covers(previous) {
 		return false, model.Errorf(model.Invalid, "setting %q is secret: to make it public, send a value with the new schema", doc.Key)
 	}
 	doc.Value = value
@@ -332,14 +332,14 @@ func moveLinks(tx *state.Tx, orgID, was, is string) error {
 
 // pointLinksIntoCopy changes the links that the transaction created: those that lead to or below the original lead into its copy.
 func pointLinksIntoCopy(tx *state.Tx, original, copied state.Row) error {
-	was := lookup.Path(tx, original)
+	old := lookup.Path(tx, original)
 	is := lookup.Path(tx, copied)
 	for _, l := range AddedLinks(tx) {
-		if !strings.HasPrefix(l.New.Link, was+"/") {
+		if !strings.HasPrefix(l.New.Link, old+"/") {
 			continue
 		}
 		row, _ := state.Edit[model.SettingRow](tx, l.New.Key())
-		row.Link = is + strings.TrimPrefix(row.Link, was)
+		row.Link = is + strings.TrimPrefix(row.Link, old)
 		if err := state.Put(tx, row); err != nil {
 			return err
 		}

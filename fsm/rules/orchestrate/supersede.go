@@ -107,9 +107,9 @@ func writtenSubjects(tx *state.Tx) map[string][]string {
 		add(c.New.ID, c.Old.EnvID() != c.New.EnvID(), model.HostAction{Action: "move"})
 		add(c.New.ID, !reflect.DeepEqual(c.Old.Pause, c.New.Pause), model.HostAction{Action: "pause"})
 		for _, key := range slices.AppendSeq(slices.Collect(maps.Keys(c.Old.Labels)), maps.Keys(c.New.Labels)) {
-			was, had := c.Old.Labels[key]
+			old, had := c.Old.Labels[key]
 			is, has := c.New.Labels[key]
-			add(c.New.ID, had != has || was != is, model.HostAction{Action: "label", Labels: map[string]*string{key: nil}})
+			add(c.New.ID, had != has || old != is, model.HostAction{Action: "label", Labels: map[string]*string{key: nil}})
 		}
 	}
 	for _, c := range state.Changed[model.InstanceRow](tx) {

@@ -162,11 +162,11 @@ func (o *HostPlan) Change(c *model.Change) model.PlanChange {
 
 // diff returns the difference between a file before the write and after the task.
 func (o *HostPlan) diff(t *model.Task) (diff, note string) {
-	var was []byte
+	var old []byte
 	var had bool
 	if !o.NewMachine {
 		var err error
-		if was, had, err = o.text(o.Before, "before", t); err != nil {
+		if old, had, err = o.text(o.Before, "before", t); err != nil {
 			return "", "the current file cannot be rendered: " + err.Error()
 		}
 	}
@@ -178,8 +178,8 @@ func (o *HostPlan) diff(t *model.Task) (diff, note string) {
 	if t.Place != "" {
 		name = t.Collection + "/" + t.Origin.Name
 	}
-	diff, note = o.differ(name, was, is, had, has)
-	if diff == "" && had && has && !t.Secret && bytes.Equal(was, is) {
+	diff, note = o.differ(name, old, is, had, has)
+	if diff == "" && had && has && !t.Secret && bytes.Equal(old, is) {
 		note = "" // the description is unchanged
 	}
 	return diff, note

@@ -49,11 +49,11 @@ func TestEachIsPlannedInAtMostTwiceTheTimeOfPlainFiles(t *testing.T) {
 			_, more, err = planner.Step(t.Context())
 			w.Must(err)
 		}
-		took := processorTime(t) - began
+		elapsed := processorTime(t) - began
 		if open := w.Open(last); len(open) != 1 || len(open[0].Tasks) != files {
 			t.Fatalf("a host gets %s", w.Steps(last))
 		}
-		return took
+		return elapsed
 	}
 	contents := map[string]string{}
 	for i := range files {

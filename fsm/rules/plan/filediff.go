@@ -52,8 +52,8 @@ func VersionsOf(r state.Reader, orgID, hostID, appName, file string, see See) (*
 		return nil, model.Errorf(model.Invalid, "file %q: %v", file, err)
 	}
 	if applied {
-		was, ok := state.Content(r, orgID, last.Content)
-		v.applied = version{"as applied", was, ok || last.Content == ""}
+		old, ok := state.Content(r, orgID, last.Content)
+		v.applied = version{"as applied", old, ok || last.Content == ""}
 	}
 	v.mask.forms = formsOf(knownSecrets(r, host))
 	if len(SecretOwners(sources)) > 0 || (applied && last.Secret) {

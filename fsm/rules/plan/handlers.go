@@ -102,15 +102,15 @@ func (p *planner) act(t model.Task) {
 		p.add(t)
 		return
 	}
-	was := &p.draft.Tasks[before]
-	t.Handles = cmp.Or(t.Handles, was.Handles)
+	old := &p.draft.Tasks[before]
+	t.Handles = cmp.Or(t.Handles, old.Handles)
 	if t.IfNotified {
-		t.IfNotified = was.IfNotified
-		t.Description = was.Description
+		t.IfNotified = old.IfNotified
+		t.Description = old.Description
 	}
-	was.Handles = t.Handles
-	was.IfNotified = t.IfNotified
-	was.Description = t.Description
+	old.Handles = t.Handles
+	old.IfNotified = t.IfNotified
+	old.Description = t.Description
 	updated := slices.ContainsFunc(p.draft.Tasks[before+1:], func(o model.Task) bool { return o.Verb == VerbApply })
 	if t.Collection == model.TypeServices && updated {
 		p.removeTask(before)

@@ -180,8 +180,8 @@ func (x *expanding) check(byMachine bool) {
 			declared[name][res.Ref().Type+" "+res.Ref().Key] = true
 		}
 	}
-	for name, was := range x.declared {
-		for resource := range was { // or the next edit would release it
+	for name, old := range x.declared {
+		for resource := range old { // or the next edit would release it
 			if byMachine && !declared[name][resource] {
 				x.T.Fatalf("after a report, %s no longer declares %s", name, resource)
 			}

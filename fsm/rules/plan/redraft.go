@@ -77,26 +77,26 @@ func (e edit) changes(key string) bool {
 	if slices.Contains(e.keys, key) || e.was.failed != nil {
 		return true
 	}
-	was := e.was.renderer()
+	old := e.was.renderer()
 	is := e.is.renderer()
-	return !bytes.Equal(was.defaults[key], is.defaults[key]) || (!e.byMachine && len(SecretOwners(is.derived[key])) > 0)
+	return !bytes.Equal(old.defaults[key], is.defaults[key]) || (!e.byMachine && len(SecretOwners(is.derived[key])) > 0)
 }
 
 // unchangedFiles returns the files that have the same description and template as before, and read none of the keys. They are not rendered,
 // so that the upload of one file does not render thousands.
 func (e edit) unchangedFiles(keys []string, o *owed) map[model.ResourceRef]bool {
-	was := e.was.app
+	previous := e.was.app
 	is := e.is.app
-	if was.Document.Format != is.Document.Format {
+	if previous.Document.Format != is.Document.Format {
 		return nil
 	}
 	old := map[string]*model.File{}
 	same := map[model.ResourceRef]bool{}
-	for _, f := range was.Document.AllFiles() {
+	for _, f := range previous.Document.AllFiles() {
 		old[f.Name] = f
 	}
 	for _, f := range is.Document.AllFiles() {
-		same[f.Ref()] = was.Files[f.Name] == is.Files[f.Name] && !o.mayInclude(f.Ref()) &&
+		same[f.Ref()] = previous.Files[f.Name] == is.Files[f.Name] && !o.mayInclude(f.Ref()) &&
 			(len(keys) == 0 || !slices.ContainsFunc(keys, e.is.uses(f).Reads)) && reflect.DeepEqual(old[f.Name], f)
 	}
 	return same
@@ -186,16 +186,16 @@ func heldFacts(r state.Reader, ctx *model.ContextRow) string {
 // FactsDraft plans what changed facts mean for a context, together with the properties whose earlier values it has kept. If they would release
 // a resource, or make the expansion fail, it returns the reason instead: a machine must not uninstall anything by what it reports.
 func FactsDraft(before, after state.Reader, ctx *model.ContextRow, changed []string) (d Draft, held string) {
-	was := newPlanner(before, ctx)
+	old := newPlanner(before, ctx)
 	is := newPlanner(after, ctx)
-	if was == nil || is == nil || is.app.Document.Format != model.Format2 {
+	if old == nil || is == nil || is.app.Document.Format != model.Format2 {
 		return Draft{}, ""
 	}
-	keys := releasedKeys(was, is)
+	keys := releasedKeys(old, is)
 	if len(changed) == 0 {
-		return machineDraft(was, is, "properties", keys, keys)
+		return machineDraft(old, is, "properties", keys, keys)
 	}
-	return machineDraft(was, is, "facts", slices.Concat(changed, keys), append(keys, FactsVariable))
+	return machineDraft(old, is, "facts", slices.Concat(changed, keys), append(keys, FactsVariable))
 }
 
 // machineDraft is FactsDraft for the facts or properties with some names, which change some variables.
@@ -232,12 +232,12 @@ func firstDropped(was, is *planner) string {
 
 // Reapply plans to apply all resources of an application, and to release those that it had only before.
 func Reapply(before, after state.Reader, ctx *model.ContextRow) Draft {
-	was := newPlanner(before, ctx)
+	old := newPlanner(before, ctx)
 	is := newPlanner(after, ctx)
-	if was == nil || is == nil {
+	if old == nil || is == nil {
 		return Draft{}
 	}
-	return edit{was: was, is: is, description: "Apply application " + is.app.Name, keys: append(releasedKeys(was, is), FactsVariable), all: true}.draft()
+	return edit{was: old, is: is, description: "Apply application " + is.app.Name, keys: append(releasedKeys(old, is), FactsVariable), all: true}.draft()
 }
 
 // FirstRelease names a resource that the draft releases, a package if there is one, or returns "".

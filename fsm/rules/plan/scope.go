@@ -130,8 +130,8 @@ func (s *Scope) Size() (n int) {
 	}
 	s.eachUser(func(o model.Owner, app *model.ApplicationRow) {
 		hosts, bounded := hostsBelow(s.after, o)
-		was, _ := hostsBelow(s.before, o)
-		below := max(len(hosts), len(was))
+		old, _ := hostsBelow(s.before, o)
+		below := max(len(hosts), len(old))
 		if !bounded || below > 1 {
 			has := len(state.Keys[model.ContextRow](s.after, model.ContextsOfApplication(app.ID)))
 			if !bounded || has < below {
@@ -198,8 +198,8 @@ func (s *Scope) contextsFor(o model.Owner, appID string) (out []*model.ContextRo
 		return out
 	case model.LevelOrganization, model.LevelEnvironment, model.LevelHostgroup, model.LevelRole:
 		is, bounded := hostsBelow(s.after, o)
-		was, _ := hostsBelow(s.before, o)
-		hosts = slices.Compact(slices.Sorted(slices.Values(slices.Concat(was, is))))
+		old, _ := hostsBelow(s.before, o)
+		hosts = slices.Compact(slices.Sorted(slices.Values(slices.Concat(old, is))))
 		if all := model.ContextsOfApplication(appID); !bounded || len(hosts) >= len(state.Keys[model.ContextRow](s.after, all)) {
 			return state.List[model.ContextRow](s.after, all)
 		}
@@ -245,13 +245,13 @@ func (s *Scope) keys(ctx *model.ContextRow, differ bool) []string {
 	if !ok {
 		return nil
 	}
-	var was, is Chain
+	var old, is Chain
 	o := lookup.OwnerOf(ctx)
 	if differ && len(s.places) > manyKeys {
-		was = listedChain(s.before, o)
+		old = listedChain(s.before, o)
 		is = listedChain(s.after, o)
 	} else if differ {
-		was = ChainOf(s.before, o)
+		old = ChainOf(s.before, o)
 		is = ChainOf(s.after, o)
 	}
 	var keys []string
@@ -260,7 +260,7 @@ func (s *Scope) keys(ctx *model.ContextRow, differ bool) []string {
 			continue
 		}
 		forced := s.Write.Force && p.owner == s.Write.Owner && slices.Contains(s.Write.Keys, p.key)
-		if !differ || forced || valueAt(s.before, was, p.key) != valueAt(s.after, is, p.key) {
+		if !differ || forced || valueAt(s.before, old, p.key) != valueAt(s.after, is, p.key) {
 			keys = append(keys, p.key)
 		}
 	}
@@ -314,14 +314,14 @@ func (s *Scope) Draft(r state.Reader, ctx *model.ContextRow) Draft {
 	if !slices.Contains(s.Write.Edited(), ctx.AppID) {
 		return s.settingsDraft(r, ctx)
 	}
-	was := newPlanner(s.before, ctx)
+	old := newPlanner(s.before, ctx)
 	p := newPlanner(r, ctx)
-	if was == nil || p == nil {
+	if old == nil || p == nil {
 		return Draft{}
 	}
-	keys := slices.Compact(slices.Sorted(slices.Values(append(changedDefaults(was, p), s.keys(ctx, true)...))))
-	d := edit{was: was, is: p, description: "Apply application " + p.app.Name, keys: keys, all: s.Write.Force}.draft()
-	d.Compare = was.app.Document.Format == model.Format2 && p.holdsFacts()
+	keys := slices.Compact(slices.Sorted(slices.Values(append(changedDefaults(old, p), s.keys(ctx, true)...))))
+	d := edit{was: old, is: p, description: "Apply application " + p.app.Name, keys: keys, all: s.Write.Force}.draft()
+	d.Compare = old.app.Document.Format == model.Format2 && p.holdsFacts()
 	return d
 }
 
@@ -329,9 +329,9 @@ func (s *Scope) Draft(r state.Reader, ctx *model.ContextRow) Draft {
 // the removal of resources that the application no longer declares. A file that reads secrets differs with its template: whether its
 // content does would tell the author of the template something about them.
 func (p *planner) difference(doc *model.Application, o *owed, before, is Draft) Draft {
-	was := map[string]*model.Task{}
+	previous := map[string]*model.Task{}
 	for i := range before.Tasks {
-		was[doneKey(&before.Tasks[i])] = &before.Tasks[i]
+		previous[doneKey(&before.Tasks[i])] = &before.Tasks[i]
 	}
 	out := &p.draft
 	out.Description = is.Description
@@ -340,7 +340,7 @@ func (p *planner) difference(doc *model.Application, o *owed, before, is Draft) 
 	now := map[int]int{}
 	for i, t := range is.Tasks {
 		key := doneKey(&t)
-		old, ok := was[key]
+		old, ok := previous[key]
 		isOwed := o.includes(&t)
 		t.Restart = slices.Clone(t.Restart)
 		t.Restart = slices.DeleteFunc(t.Restart, func(from int) bool { _, differs := now[from]; return !differs })
@@ -363,7 +363,7 @@ func (p *planner) difference(doc *model.Application, o *owed, before, is Draft) 
 	removal.finishEdit()
 	if len(out.Tasks) > 0 {
 		out.templates = is.templates
-		out.Keys = editedResources(out.Tasks, was)
+		out.Keys = editedResources(out.Tasks, previous)
 		out.Warnings = p.conflicts()
 	}
 	return p.draft

@@ -92,12 +92,12 @@ func (s *Scope) settingsDraft(r state.Reader, ctx *model.ContextRow) Draft {
 		return Draft{Compare: len(s.keys(ctx, false)) > 0 && heldFacts(r, ctx) != ""}
 	}
 	p := newPlanner(r, ctx)
-	was := newPlanner(s.before, ctx)
-	if p == nil || was == nil {
+	old := newPlanner(s.before, ctx)
+	if p == nil || old == nil {
 		return Draft{}
 	}
 	if p.app.Document.Format == model.Format2 {
-		return s.templateDraft(was, p, keys)
+		return s.templateDraft(old, p, keys)
 	}
 	handled := slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return !hasHandler(p.app, key) })
 	named := slices.Clone(handled)
@@ -122,7 +122,7 @@ func (s *Scope) settingsDraft(r state.Reader, ctx *model.ContextRow) Draft {
 		if !slices.ContainsFunc(keys, uses.Reads) {
 			continue
 		}
-		if is := p.plan(res); !s.Write.Force && !is.Secret && was.plansSame(res, &is) {
+		if is := p.plan(res); !s.Write.Force && !is.Secret && old.plansSame(res, &is) {
 			p.dropLastTask()
 			// The state before a deferred plan includes later writes, so the machine may have yet another content.
 			p.draft.Compare = s.Write.Sequence > 0

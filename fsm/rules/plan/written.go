@@ -37,10 +37,10 @@ func WrittenDiffs(r state.Reader, c *model.Change) map[int]string {
 				continue
 			}
 			delete(files, old.Resource)
-			was, _ := state.Content(r, c.OrgID, old.Content)
+			previous, _ := state.Content(r, c.OrgID, old.Content)
 			is, _ := state.Content(r, c.OrgID, t.Content)
-			if !old.Secret && len(was)+len(is) <= maxWrittenBytes {
-				diffs[t.OrderNum], _ = o.differ(t.Resource, was, is, true, true)
+			if !old.Secret && len(previous)+len(is) <= maxWrittenBytes {
+				diffs[t.OrderNum], _ = o.differ(t.Resource, previous, is, true, true)
 			}
 		}
 	}

@@ -144,7 +144,7 @@ func (f *fleet) checkApproval(before map[string][]string, rolloutID string) erro
 func (f *fleet) checkBeginnings() error {
 	view := f.DB.Local()
 	g := f.gates()
-	was := f.gating.busy
+	old := f.gating.busy
 	f.gating.busy = map[string]bool{}
 	for _, host := range f.Names {
 		if slices.ContainsFunc(state.List[model.Change](view, model.OpenChangesOf(f.IDs[host])), func(c *model.Change) bool { return !c.Held }) {
@@ -158,7 +158,7 @@ func (f *fleet) checkBeginnings() error {
 	}
 	for host := range f.gating.busy {
 		switch most := map[string]int{"1": 1, "25%": 2}[g.MaxHosts]; {
-		case was[host]:
+		case old[host]:
 		case g.Windows != nil && view.Now().UTC().Hour() >= 12:
 			return fmt.Errorf("%s begins outside the window", host)
 		case most > 0 && len(f.gating.busy) > most:

@@ -54,14 +54,14 @@ func (u Runner) Run(ctx context.Context) error {
 func repeatSteps(ctx context.Context, step func(context.Context, *state.WatchSet) (time.Duration, error), report func(error)) {
 	for ctx.Err() == nil {
 		ws := state.NewWatchSet()
-		began := time.Now()
+		start := time.Now()
 		idle, err := step(ctx, ws)
 		if err != nil && ctx.Err() == nil {
 			report(err)
 			idle = min(idle, afterError)
 		}
 		select {
-		case <-time.After(min(time.Since(began), maxRest)):
+		case <-time.After(min(time.Since(start), maxRest)):
 		case <-ctx.Done():
 		}
 		wait, cancel := context.WithTimeout(ctx, idle)
@@ -181,7 +181,7 @@ func overLimit(err error) bool {
 func (s step) apply(tx *state.Tx, decided *state.View) error {
 	// The transaction may run again.
 	own := *s.rollout
-	began := time.Now()
+	start := time.Now()
 	ro := &own
 	old, ok := unchanged[model.RolloutRow](tx, decided, ro.Key())
 	if !ok {
@@ -194,7 +194,7 @@ func (s step) apply(tx *state.Tx, decided *state.View) error {
 				return err
 			}
 		}
-		if !sameLimits(ro, s.rollout) || tx.Size() > commitBytes || time.Since(began) > commitTime {
+		if !sameLimits(ro, s.rollout) || tx.Size() > commitBytes || time.Since(start) > commitTime {
 			break
 		}
 	}
@@ -219,8 +219,8 @@ func unchanged[T any, P interface {
 	*T
 	state.Row
 }](tx *state.Tx, earlier *state.View, key string) (*T, bool) {
-	was, _ := state.VersionOf[T, P](earlier, key)
-	if is, ok := state.VersionOf[T, P](tx, key); !ok || is != was {
+	old, _ := state.VersionOf[T, P](earlier, key)
+	if is, ok := state.VersionOf[T, P](tx, key); !ok || is != old {
 		return nil, false
 	}
 	return state.Edit[T, P](tx, key)
@@ -238,7 +238,7 @@ func (w World) listHosts(tx *state.Tx, key string) error {
 	}
 	earlier := orchestrate.OpenActions(tx.Before(), ro.OrgID)
 	earlier = slices.DeleteFunc(earlier, func(other *model.RolloutRow) bool { return !other.Created.Before(ro.Created) })
-	for began, last := time.Now(), max(ro.Unlisted-commitRows, 0); ro.Unlisted > last && time.Since(began) < commitTime; {
+	for start, last := time.Now(), max(ro.Unlisted-commitRows, 0); ro.Unlisted > last && time.Since(start) < commitTime; {
 		ro.Unlisted--
 		h, ok := state.Get[model.HostRow](tx.Before(), (*ids)[ro.Unlisted])
 		if !ok {

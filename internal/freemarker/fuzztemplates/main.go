@@ -114,15 +114,15 @@ func compare(engine *reference.Engine, s sample) (why string, failed bool, err e
 	if err != nil {
 		return "", false, err
 	}
-	got, ours := render(s)
+	result, ours := render(s)
 	switch {
 	case excused(s, want, ours) != "":
 	case want.Failed && ours == nil:
-		return fmt.Sprintf("ours:      %q\nreference: fails in line %d: %s", got, want.Line, want.Message), true, nil
+		return fmt.Sprintf("ours:      %q\nreference: fails in line %d: %s", result, want.Line, want.Message), true, nil
 	case !want.Failed && ours != nil:
 		return fmt.Sprintf("ours:      fails: %v\nreference: %q", ours, want.Text), false, nil
-	case !want.Failed && got != want.Text:
-		return fmt.Sprintf("ours:      %q\nreference: %q", got, want.Text), false, nil
+	case !want.Failed && result != want.Text:
+		return fmt.Sprintf("ours:      %q\nreference: %q", result, want.Text), false, nil
 	case want.Failed && want.Line > 0 && want.Line != ours.Line:
 		return fmt.Sprintf("ours:      fails: %v\nreference: fails in line %d: %s", ours, want.Line, want.Message), true, nil
 	}

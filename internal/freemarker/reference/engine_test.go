@@ -34,8 +34,8 @@ func TestRenderAndTime(t *testing.T) {
 		t.Errorf("got %+v, %v", got, err)
 	}
 	for _, parse := range []bool{false, true} {
-		if took, text, err := e.Time(3, parse, "${n}", data); err != nil || took <= 0 || text != "1.5" {
-			t.Errorf("got %v, %q, %v", took, text, err)
+		if elapsed, text, err := e.Time(3, parse, "${n}", data); err != nil || elapsed <= 0 || text != "1.5" {
+			t.Errorf("got %v, %q, %v", elapsed, text, err)
 		}
 	}
 	if _, _, err := e.Time(3, true, "${", data); err == nil {

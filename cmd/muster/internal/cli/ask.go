@@ -49,16 +49,16 @@ func askText(ctx context.Context, in io.Reader, prompt io.Writer, what string, m
 		read = func() ([]byte, error) { return term.ReadPassword(int(f.Fd())) }
 		leave = func() { _ = term.Restore(int(f.Fd()), before) }
 	}
-	got := make(chan answer, 1)
+	result := make(chan answer, 1)
 	go func() {
 		b, err := read()
-		got <- answer{b, err}
+		result <- answer{b, err}
 	}()
 	select {
 	case <-ctx.Done():
 		leave()
 		return "", errCanceled
-	case a := <-got:
+	case a := <-result:
 		if a.err != nil {
 			return "", fmt.Errorf("read from standard input: %w", a.err)
 		}

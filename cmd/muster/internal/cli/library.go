@@ -89,21 +89,21 @@ func (s *session) writeCopy(op client.Op, verb string) error {
 func updateFromLibrary(s *session, op client.Op) error {
 	org := op.Params["org"]
 	op.Body = spec.Pull{ForceUpdate: s.on("force")}
-	was, err := s.cl.GetLibraryCopy(s.ctx, org, s.args[0])
+	old, err := s.cl.GetLibraryCopy(s.ctx, org, s.args[0])
 	if err != nil {
 		return err
 	}
 	if !s.tabular() {
 		return s.writeCopy(op, "updated")
 	}
-	if !was.CanPull && !was.Edited {
+	if !old.CanPull && !old.Edited {
 		return s.writeCopy(op, "nothing differs for")
 	}
-	have, err := s.cl.GetApplication(s.ctx, org, was.Name, client.WithContents(true), client.WithObfuscate(true))
+	have, err := s.cl.GetApplication(s.ctx, org, old.Name, client.WithContents(true), client.WithObfuscate(true))
 	if err != nil {
 		return err
 	}
-	latest, err := s.cl.GetLibraryApplication(s.ctx, was.Published)
+	latest, err := s.cl.GetLibraryApplication(s.ctx, old.Published)
 	if err != nil {
 		return err
 	}

@@ -105,10 +105,10 @@ func (l *nodeLog) set(level slog.Level) {
 	}
 	l.timer = nil
 	l.until = time.Time{}
-	was := l.level.Level()
-	if l.log != nil && level != was {
-		l.level.Set(min(level, was)) // so that the line also shows if one of both is error
-		l.log.Warn("the log level changes", "from", levelName(was), "to", levelName(level))
+	old := l.level.Level()
+	if l.log != nil && level != old {
+		l.level.Set(min(level, old)) // so that the line also shows if one of both is error
+		l.log.Warn("the log level changes", "from", levelName(old), "to", levelName(level))
 	}
 	l.level.Set(level)
 }
